@@ -73,8 +73,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
         stacks: The opening stacks by identity key, if the host's proposal is shown.
         shows_draft: The screen shows the host's draft, which differs from what the player has
             agreed to.
-        offered_by: The identity key of a computer that is already at another table, which the
-            player can join instead.
+        other_table: The id of the offer to join another table instead, or empty.
         new: The devices that are marked as new. By agreeing, the player recognizes them.
     """
 
@@ -84,7 +83,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
     barred: tuple[Entry, ...] = ()
     stacks: tuple[tuple[bytes, int], ...] = ()
     shows_draft: bool = False
-    offered_by: bytes = b""
+    other_table: bytes = b""
     new: tuple[Entry, ...] = ()
 
     @property
@@ -94,7 +93,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
         A client sends it with the player's agreement, which then covers only what the player saw.
         """
         named = (self.terms,) if self.terms else (), int(self.shows_draft)
-        fields = (self.computers, self.phones, self.barred, self.stacks, self.offered_by, *named)
+        fields = (self.computers, self.phones, self.barred, self.stacks, self.other_table, *named)
         return digest("screen", encode((*fields, self.new)))[:16].hex()
 
 
@@ -573,7 +572,7 @@ class Lobby:
             return Screen(
                 terms=self.last_click.consent.terms, computers=_sorted(founders),
                 barred=situation.entries_among(params.barred), stacks=tuple(stacks),
-                shows_draft=True, phones=present.phones, offered_by=present.offered_by,
+                shows_draft=True, phones=present.phones, other_table=present.other_table,
             ), differences  # fmt: skip
         computers = {computer.identity: computer for computer in present.computers}
         if self.click is not None and situation.host in {b"", self._identity}:

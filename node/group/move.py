@@ -17,6 +17,7 @@ from node.proofs.checkpoint import Checkpoint, CheckpointProof, own_checkpoint, 
 from node.proofs.replay import RefutedError
 from node.replica.carry import needs_every_share
 from node.replica.genesis import MEMBERS_MAX, Descriptor
+from node.replica.loss_limit import LossLimit
 from node.replica.membership import Membership
 from node.replica.replica import Replica
 from node.results.evidence import ResultEvidence
@@ -41,6 +42,7 @@ class Move:
         self._table, self._downloads = table, downloads
         self._observed: object = None
         self._revealed_height: int | None = None  # None if this node cannot tell.
+        self._limit: LossLimit | None = None
         self._encoded = b""
         self._successors: dict[Descriptor, Descriptor | None] = {}
 
@@ -49,6 +51,7 @@ class Move:
         guard, height = replica.engine.sign_guard, stored.summary.height if stored else 0
         has_all_records = guard.floor == 0 and not guard.disabled_reason
         self._revealed_height = max(replica.final.height, height) if has_all_records else None
+        self._limit = replica.loss_limit()
         observed = replica.engine.tip, replica.known_shares(), stored
         if observed == self._observed and self.checkpoint is not None:
             return
@@ -77,7 +80,9 @@ class Move:
                 with suppress(DecodeError, RefutedError):
                     # At a table of its own, a cheater can certify a state of any cost.
                     if decode_as(data, CheckpointProof).descriptor == self._table.descriptor:
-                        self._adopt(self.checkpoint.merge(verify_checkpoint(data, verify)))
+                        merged = self.checkpoint.merge(verify_checkpoint(data, verify))
+                        if self._limit is None or self._limit.allows(merged.settled):
+                            self._adopt(merged)
 
     def may_go_back(self, membership: Membership, others: Iterable[Presence]) -> bool:
         """Return True if this node has left, but a quorum of the others stays at the table.

@@ -51,7 +51,7 @@ from node.network.invite import Invite, format_invite
 from node.network.mdns import DiscoveredTable
 from node.network.mesh import PAUSE_FACTOR, LocalLinkFactory
 from node.network.site_link import site_link
-from node.proofs.checkpoint import verify_checkpoint
+from node.proofs.checkpoint import Checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.genesis import NONCE_BYTES, Join, lobby_id_of
 from node.replica.names import normalize_name
@@ -66,7 +66,6 @@ from node.storage.internet import (
     write_internet,
 )
 from node.storage.keystore import Keys
-from node.storage.store import STORE_FILE
 from node.storage.table_file import Table, params_of, sign_join
 from node.texts import Text
 from node.views.lobby import AddressState, Agreement
@@ -553,23 +552,29 @@ class Place(ABC):
                 raise OperatorError(f"the other computer sent an invalid table: {problem}")
             if table.descriptor.group != self.group.id:
                 raise OperatorError("the other computer sent a table of another group")
-            data_dir = self.group.player.data_dir
-            if self.next_table is None and self._has_run(table.chain_id):
-                raise OperatorError("the other computer sent a table that you have left")
             await self._rules_check.require_sound(table.descriptor.params)
             if problem := validate_params(params_of(table), len(table.descriptor.members)):
                 raise OperatorError(f"cannot play with these rules: {problem}")
-            is_wanted = self._seat_request.inviter == presence.sender.identity
-            is_wanted = is_wanted and self.next_table is None
-            if is_wanted and (complete := self._with_start(table, presence)):
-                store_admitted(data_dir, complete, members, self.own, internet=self._inherited)
-                self._announce_addresses(complete, wall_clock_ms())
-                self._move_to(complete)
+            if self._seat_request.inviter != presence.sender.identity or self.next_table:
+                return
+            checkpoint = None
+            if table.descriptor.continues:
+                if (started := self._with_start(table, presence)) is None:
+                    return
+                table, checkpoint = started
+            self._store_admitted(table, checkpoint, members)
 
-    def _with_start(self, table: Table, presence: Presence) -> Table | None:
-        """Return `table` with its verified start, or None while that is being downloaded."""
-        if not table.descriptor.continues:
-            return table
+    def _store_admitted(
+        self, table: Table, _checkpoint: Checkpoint | None, members: Sequence[AddressEntry]
+    ) -> None:
+        """Store a verified table that has admitted this node, and move to it."""
+        data_dir = self.group.player.data_dir
+        store_admitted(data_dir, table, members, self.own, internet=self._inherited)
+        self._announce_addresses(table, wall_clock_ms())
+        self._move_to(table)
+
+    def _with_start(self, table: Table, presence: Presence) -> tuple[Table, Checkpoint] | None:
+        """Return `table` with its start, and the proof of that, or None during the download."""
         asked = self._downloads.request(presence.sender.identity)
         if (data := self._downloads.fetch(presence, table.chain_id)) is None:
             if asked != self._downloads.request(presence.sender.identity):
@@ -577,17 +582,10 @@ class Place(ABC):
             return None
         self._downloads.clear()
         try:
-            return verify_checkpoint(data, verify).complete(table)
+            checkpoint = verify_checkpoint(data, verify)
+            return checkpoint.complete(table), checkpoint
         except RefutedError as error:
             raise OperatorError(f"the other computer sent an invalid table: {error}") from None
-
-    def _has_run(self, chain_id: bytes) -> bool:
-        """Return True if this node has run the table `chain_id` before, and so has its database.
-
-        The table file would not prove that, because a crash can leave a table file without a
-        database.
-        """
-        return (self.group.player.data_dir.table_dir(chain_id).root / STORE_FILE).exists()
 
     # The lobby protocol.
 

@@ -197,7 +197,7 @@ class Presence(Record, frozen=True):
         online: The names of the computers that are online at the sender's table. It is empty
             unless the recipient is at another table, and the sender's table can play or is waiting
             for the recipient in order to start.
-        house: For a recipient at another table, the validator's name if `table` has only one.
+        dealers: For a recipient at another table, the names of the validators of `table`.
         is_suspended: 1 if the node has stopped voting, for a move or the removal of a validator.
         removed: The key ids of the devices that the sender's player has removed from the group.
         room: The lobby that the sender hosts, if any.
@@ -215,13 +215,16 @@ class Presence(Record, frozen=True):
         checkpoint: The id of the node's newest checkpoint, once all founders have clicked Continue.
         fetch: The part of a checkpoint that the node wants from the recipient.
         chunk: The reply to the recipient's `fetch`.
+        is_finished: For a recipient at another table, 1 if the game of `table` is over.
+        joins: The id of the table whose offer the node's player has accepted, or empty.
+        welcomes: 1 if the recipient joins the node's table, and nobody moves the other way.
     """
 
     sender: Computer
     chain_id: Bytes32 = NO_CHAIN
     table: Annotated[tuple[SignedTable, ...], _OPTIONAL] = ()
     online: Annotated[tuple[Text, ...], _PER_FOUNDER] = ()
-    house: Annotated[tuple[Text, ...], _OPTIONAL] = ()
+    dealers: Annotated[tuple[Text, ...], _PER_FOUNDER] = ()
     is_suspended: Bit = 0
     removed: Annotated[tuple[BarredId, ...], Meta(max_length=REMOVED_MAX)] = ()
     room: Annotated[tuple[Room, ...], _OPTIONAL] = ()
@@ -237,6 +240,9 @@ class Presence(Record, frozen=True):
     checkpoint: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
     fetch: Annotated[tuple[Fetch, ...], _OPTIONAL] = ()
     chunk: Annotated[tuple[Chunk, ...], _OPTIONAL] = ()
+    is_finished: Bit = 0
+    joins: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
+    welcomes: Bit = 0
 
 
 def presence_frame(presence: Presence) -> bytes:
@@ -255,7 +261,7 @@ def parse_presence(frame: bytes, sender: bytes) -> Presence:
     presence = decode_as(frame[1:], Presence)
     if presence.sender.identity != sender:
         raise DecodeError("the presence is that of another node")
-    computers, names = [presence.sender], [*presence.online, *presence.house]
+    computers, names = [presence.sender], [*presence.online, *presence.dealers]
     names += (name for answer in presence.answer for name in answer.name)
     for room in presence.room:
         computers += room.computers

@@ -44,7 +44,7 @@ from node.network.invite_dialing import dial_inviter
 from node.replica.genesis import MEMBERS_MAX, RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
 from node.replica.membership import Membership, new_member
 from node.replica.names import TABLE_MARK, name_key, table_nickname, validate_name
-from node.results.stored_games import hides_address, latest_game, list_games
+from node.results.stored_games import StoredGame, hides_address, latest_game, list_games
 from node.storage import keystore
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir, load_internet
@@ -521,35 +521,31 @@ class Joiner(Place):
     async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:
         """Move to the table at which the inviter says that this node is a member.
 
-        A table that this node has not stored yet is verified and stored, and a stored one is
-        resumed. There is one exception: if the stored table's game has moved on to a later table,
-        this node resumes that one. The inviter's report of players at the old table overrides this
-        only if this node did not found the later table.
+        If the node has a table of the same game, it resumes the one that it used last. Only there
+        can it check another table against its history, and ask its player.
         """
         data_dir = self.group.player.data_dir
         games = list_games(data_dir, self.group.results)
-        chain_ids = {chain_id_of(signed.descriptor) for signed in presence.table}
-        stored = next(
-            (g for g in games if g.chain_id in chain_ids and g.group == self.group.id), None
-        )
-        if any(data_dir.table_dir(chain_id).superseded.exists() for chain_id in chain_ids):
-            if (later := self._unfinished_table()) is None:
+
+        def precedence(game: StoredGame) -> tuple[bool, bool, int]:
+            has_left = data_dir.table_dir(game.chain_id).superseded.exists()
+            return not has_left, game.is_current, game.time_ms
+
+        for signed in presence.table if self.next_table is None else ():
+            chain_id = chain_id_of(signed.descriptor)
+            game_id = self.group.id, signed.descriptor.continues or chain_id
+            attended = [game for game in games if game.game == game_id]
+            last = max(attended, key=precedence, default=None)
+            is_over = last is not None and last.has_ended and last.chain_id != chain_id
+            if last is not None and last.table is not None:
+                self._adopt_relays(last.table)
+                self._return_to(last.table)
+            elif is_over or data_dir.table_dir(chain_id).superseded.exists():
                 raise OperatorError(Text("link_to_left_table"))
-            if self.next_table is None:
-                self._adopt_relays(later)
-                self._return_to(later)
-        elif stored is None or stored.table is None:
-            if self._shown_terms and not all(
-                has_rules(signed.descriptor, self._shown_terms) for signed in presence.table
-            ):
+            elif self._shown_terms and not has_rules(signed.descriptor, self._shown_terms):
                 raise OperatorError(Text("started_with_other_rules"))
-            await super()._take_seat(presence, members)
-        elif self.next_table is None:
-            later = (
-                None if presence.online or not stored.is_superseded else self._unfinished_table()
-            )
-            self._adopt_relays(table := later or stored.table)
-            self._return_to(table)
+            else:
+                await super()._take_seat(presence, members)
 
     def _unfinished_table(self) -> Table | None:
         games = list_games(self.group.player.data_dir, self.group.results)

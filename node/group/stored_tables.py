@@ -19,7 +19,7 @@ from node.replica.genesis import RULES_VERSION
 from node.replica.replica import Replica
 from node.results.result_keeper import ResultKeeper, is_stored
 from node.results.result_store import ResultStore
-from node.results.stored_games import StoredGame, list_games
+from node.results.stored_games import STORE_FILE, StoredGame, list_games
 from node.runtime.runtime import replica_setup
 from node.storage.config import DataDir
 from node.storage.encryption import read_own_shares, without_secrets
@@ -71,6 +71,14 @@ def store_new_table(
     if internet is not None:
         write_internet(table_dir.internet, internet)
     data_dir.make_current(table.chain_id)
+
+
+def has_run(data_dir: DataDir, chain_id: bytes) -> bool:
+    """Return True if this node has run the table `chain_id` before, and so has its database.
+
+    The table file would not prove that, because a crash can leave a table file without a database.
+    """
+    return (data_dir.table_dir(chain_id).root / STORE_FILE).exists()
 
 
 def read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[StoredGame]]:

@@ -37,8 +37,9 @@ from node.group.removals import Removals
 from node.group.roster import Entry
 from node.group.stall_watch import StallWatch
 from node.network.address_book import AddressEntry, load_address_book
+from node.proofs.checkpoint import Checkpoint
 from node.replica.execution import MEMBER_OPERATIONS_MAX
-from node.replica.genesis import MEMBERS_MAX, Descriptor
+from node.replica.genesis import Descriptor
 from node.replica.membership import Member, Membership, OpenHall
 from node.replica.names import name_key
 from node.results.people import People
@@ -116,9 +117,8 @@ class TablePlace(Place):
         runtime.is_suspended = self._move.has_left
         self._stall = StallWatch(runtime, group.peers)
         self._other_tables = OtherTables(
-            runtime, group.peers, self._stall, self._seat_request,
-            known_name=self._known_name, has_attended=self._has_attended, own_stack=self._own_stack,
-        )  # fmt: skip
+            group, runtime, self._stall, self._seat_request, self._known_name
+        )
         self._summary: Summary | None = None
         self._stacks: tuple[People, dict[str, int]] | None = None
         self._linked_at = trio.current_time()
@@ -145,6 +145,7 @@ class TablePlace(Place):
             finally:
                 nursery.cancel_scope.cancel()
         self.removals.withdraw_warnings()
+        self._other_tables.withdraw_warning()
         self._runtime.stop()
 
     # The table's members.
@@ -297,22 +298,9 @@ class TablePlace(Place):
     def _presence_for(self, peer: Peer, presence: Presence) -> Presence:
         if peer.presence is not None and peer.presence.fetch:
             presence = replace(presence, chunk=self._chunk_for(peer, peer.presence))
-        if peer.is_member:
-            return presence
-        runtime, members = self._runtime, self._membership.members
-        validators, online = self._membership.validator_slots, list[str]()
-        # A table that has never started may wait for this very founder.
-        has_started = runtime.progress[0] > runtime.table.descriptor.start_height
-        is_awaited = not has_started and runtime.table.slot_of(peer.link.peer) is not None
-        if is_awaited or self._stall.is_live:
-            online = sorted(
-                m.nickname for slot, m in enumerate(members) if runtime.mesh.is_up(slot)
-            )
-        return replace(
-            presence, table=(runtime.table.record,), online=tuple(online[:MEMBERS_MAX]),
-            house=(members[validators[0]].nickname,) if len(validators) == 1 else (),
-            requests=(), declined=(), wants_hall=0,
-        )  # fmt: skip
+        if not peer.is_member:
+            presence = replace(presence, requests=(), declined=(), wants_hall=0)
+        return self._other_tables.describe(peer, presence)
 
     def _chunk_for(self, peer: Peer, presence: Presence) -> tuple[Chunk, ...]:
         """Serve the checkpoint of a move to its founders, and this table's to arriving members."""
@@ -424,11 +412,9 @@ class TablePlace(Place):
             if terms is None or terms.id != offer:
                 raise OperatorError(Text("offer_changed"))
             await self.press(shown, terms, without=without)
-        elif inviter := self._screen(shown).offered_by:
-            if inviter not in dict(self._other_tables.offers()):
-                raise OperatorError(Text("offer_changed"))
+        elif other_table := self._screen(shown).other_table:
+            self._other_tables.accept(other_table)
             self._lobby.cancel()
-            self._seat_request.begin(inviter)
             self.step()
         elif self._move.is_roll_held:
             raise OperatorError(Text("cannot_continue"))
@@ -521,11 +507,9 @@ class TablePlace(Place):
     def _observe(self) -> None:
         self._note_removals()
         self.removals.enforce()
+        self._other_tables.observe()
         self._cancel_moot_click(has_rolled=self._stall.sample())
         self._advance_move()
-        inviter = self._seat_request.inviter
-        if inviter and (self._stall.has_company or not self.knows(inviter)):
-            self._seat_request.withdraw()  # This table has resumed, or that player was removed.
         if self._hears_member:
             self._linked_at = trio.current_time()
 
@@ -611,7 +595,7 @@ class TablePlace(Place):
             terms=None if offer is None else offer[0],
             computers=(own, *(presence.sender for presence in present.values())),
             phones=self.phones(),
-            offered_by=next((identity for identity, _ in self._other_tables.offers()), b""),
+            other_table=next((other.id for other in self._other_tables.offers()), b""),
         )
         if self._membership.has_ended:
             computers = (Entry.of(computer.member) for computer in screen.computers)
@@ -684,7 +668,7 @@ class TablePlace(Place):
         self.removals.warn_if_removed(
             key_id(self.group.identity), self.group.peers, self._known_name
         )
-        self.offer = next((offer for _, offer in self._other_tables.offers()), None)
+        self.offer = self._other_tables.view
         self.offer_text = self._other_tables.failure if self.offer is None else self.offer.text
         is_stopped = self._is_stopped
         self.next_game = self._describe(situation) if is_stopped else NextGameView()
@@ -781,15 +765,19 @@ class TablePlace(Place):
 
     # The group's other tables.
 
-    def _own_stack(self, descriptor: Descriptor, chain_id: bytes) -> int:
-        """Return the player's opening stack at another table. Raises `DecodeError`."""
-        stacks = self._stacks_at(descriptor, chain_id)
-        buy_in = decode_params(descriptor.params).buy_in
-        return stacks.get(name_key(self._own.member.nickname), buy_in)
+    @override
+    async def _take_seat(self, presence: Presence, members: Sequence[AddressEntry]) -> None:
+        if self._other_tables.is_welcome:
+            await super()._take_seat(presence, members)
 
-    def _has_attended(self, chain_id: bytes) -> bool:
-        """Return True if this node has played at the earlier table with this `chain_id`."""
-        return self.group.results.own(chain_id) is not None or self._has_run(chain_id)
+    @override
+    def _store_admitted(
+        self, table: Table, checkpoint: Checkpoint | None, members: Sequence[AddressEntry]
+    ) -> None:
+        self._other_tables.prepare(table, checkpoint)
+        super()._store_admitted(table, checkpoint, members)
+        if self._other_tables.conclude():
+            self._leave()
 
 
 @contextmanager

@@ -76,6 +76,7 @@ from node.replica.epoch_change import build_epoch_change
 from node.replica.inbound import MessageProcessor, Parse
 from node.replica.inclusion import InclusionList
 from node.replica.key_ring import EpochKeys, KeyRing
+from node.replica.loss_limit import LossLimit
 from node.replica.membership import Member, Membership, RenewEpoch, SetVote
 from node.replica.mempool import Action, AnyOperation, Mempool
 from node.replica.outbox import Outbox
@@ -470,6 +471,17 @@ class Replica:
         """The local player's operations that are not yet in a final block."""
         return self._outbox.pending
 
+    @property
+    def has_lost_records(self) -> bool:
+        """True if the journal may be a restored backup, which lacks some of the player's bets."""
+        return self._signing_floor != NO_SIGNING_FLOOR or self.engine.sign_guard.floor != 0
+
+    def loss_limit(self) -> LossLimit | None:
+        """Return what a later state must leave to the local player, or None if that is unknown."""
+        if self.has_lost_records:
+            return None
+        return LossLimit.after(self.final, self.setup.identity.public_key, self.pending)
+
     # Processing step.
 
     def _dispatch(
@@ -543,7 +555,9 @@ class Replica:
             self._transfer.begin(self._trusted_epoch())
 
     def _advance_state_sync(self, now: Now) -> None:
-        self._collect(self._transfer.advance(self.final.height, now), now)
+        # The player may never have agreed to the validators of a table that continues a game.
+        limit = self.loss_limit if self.setup.start else lambda: None
+        self._collect(self._transfer.advance(self.final.height, now, limit), now)
         sync, guard = self._transfer.sync, self.engine.sign_guard
         if sync is not None and sync.block is not None:
             header = sync.block.header

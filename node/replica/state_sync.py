@@ -13,7 +13,7 @@ proven to be far ahead, and runs again between rounds.
 """
 
 from collections import deque
-from collections.abc import Collection, Sequence
+from collections.abc import Callable, Collection, Sequence
 from functools import cached_property
 
 import msgspec
@@ -56,6 +56,7 @@ from node.game.session import seats_root_of
 from node.game.snapshot import GameLeaves
 from node.replica.effects import PeerId, ReplicaEffect, StateSyncCompleted
 from node.replica.epoch_change import EpochChange, verify_epoch_change
+from node.replica.loss_limit import LossLimit
 from node.replica.state import (
     ChainContext,
     Snapshot,
@@ -617,21 +618,26 @@ class StateSync:
         self.block = block
         return ""
 
+    def is_acceptable(self, limit: LossLimit | None) -> bool:
+        """Return True if the downloaded state is well formed, and keeps the player's `limit`."""
+        assert self._target is not None, "the download is complete"
+        try:
+            snapshot = encode(trees_to_snapshot(self._trees))
+            state = decode_snapshot(snapshot, self._chain_context, is_trusted=True)
+        except DecodeError:
+            return False
+        is_within_limit = limit is None or limit.allows(state)
+        return is_within_limit and state.root == self._target.header.state_root
+
     def records(self) -> tuple[LogRecord, ...]:
         """Return the journal records that make the downloaded state the new starting point.
 
-        Call this only once the download is complete, which sets `block`. The validators certified
-        the state root, so the state is valid. It is decoded once here to confirm that this node can
-        load it.
+        Call this only once the download is complete, which sets `block`, and `is_acceptable`.
         """
         target, block = self._target, self.block
         assert target is not None, "records() requires a target"
         assert block is not None, "records() requires the target block"
         state = encode(trees_to_snapshot(self._trees))
-        rebuilt = decode_snapshot(state, self._chain_context, is_trusted=True)
-        assert rebuilt.root == target.header.state_root, (
-            "the verified leaves must yield the target's state root"
-        )
         return (
             FetchEnded(),
             # A later turn may have proven epoch changes beyond the target.
@@ -666,6 +672,7 @@ class StateTransfer:
         self.sync: StateSync | None = None
         self._linked = linked
         self._lag_blocks = SYNC_LAG_BLOCKS
+        self._has_refused = False  # A certified state was unacceptable, so only blocks count.
         self.claimed_height = 0
         """The greatest final height that a peer has reported since the last `begin`."""
         self.is_complete = False
@@ -697,7 +704,8 @@ class StateTransfer:
 
     def should_start(self, peer_height: int, height: int) -> bool:
         """Return True if a peer's claimed height is far enough above `height` to start a sync."""
-        return self.sync is None and peer_height >= height + self._lag_blocks
+        is_far_behind = peer_height >= height + self._lag_blocks
+        return is_far_behind and self.sync is None and not self._has_refused
 
     def set_snapshot_interval(self, blocks: int | None) -> None:
         """Note how many blocks had a snapshot's worth of actions, or None if they had less."""
@@ -726,11 +734,13 @@ class StateTransfer:
         if self.sync is not None:
             self.sync.on_peer_up(peer)
 
-    def advance(self, height: int, now: Now) -> list[ReplicaEffect]:
+    def advance(
+        self, height: int, now: Now, limit: Callable[[], LossLimit | None]
+    ) -> list[ReplicaEffect]:
         """Advance state sync by one step, and return the resulting effects.
 
         The step sends the next request, or ends the sync if it is complete or has given up.
-        `height` is the height of this node's newest final block.
+        `height` is the height of this node's newest final block. A state beyond `limit` is dropped.
         """
         sync = self.sync
         if sync is None:
@@ -738,7 +748,10 @@ class StateTransfer:
         assert height == sync.base or not sync.is_syncing, "a block was finalized during state sync"
         sync.base = height
         records, effects = sync.pop_records(), list[ReplicaEffect]()
-        if sync.block is not None:
+        if sync.block is not None and not sync.is_acceptable(limit()):
+            self.sync, self._has_refused = None, True
+            records.append(FetchEnded())
+        elif sync.block is not None:
             records += sync.records()
             effects.append(StateSyncCompleted(sync.block.header.height))
             self.is_complete = True

@@ -17,8 +17,8 @@ from consensus.encoding import DecodeError, encode
 from consensus.light_client import FinalHeader
 from consensus.protocol.effects import Committed, Recovered, SealLogged
 from node.errors import OperatorError
-from node.game.operations import bets_of
 from node.proofs.replay import RefutedError, StoredChain, finality_of
+from node.replica.loss_limit import offered_chips
 from node.replica.replica import Replica
 from node.replica.state import ChainState
 from node.results.evidence import (
@@ -182,8 +182,8 @@ class ResultKeeper:
             evidence = build_evidence(self._table, state, block, seals, replica.known_shares())
         slot, floor = state.membership.slot_of(key_id(self._identity)), 0
         if slot is not None:
-            bets = (bet for operation in replica.pending for bet in bets_of(operation))
-            floor = max(0, state.game.accounts[slot].chips - sum(bet.amount for bet in bets))
+            offered = offered_chips(state.game, replica.pending)
+            floor = max(0, state.game.accounts[slot].chips - offered)
         best = self._results.verified(self._table.chain_id)
         return _Draft(state, evidence, self._stored(state), best, floor)
 

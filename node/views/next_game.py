@@ -21,14 +21,20 @@ _VOTER_NOTES = "note_house", "note_voters"
 class OfferView(msgspec.Struct, frozen=True):
     """Another table at which this player's group is playing, and which the player can ask to join.
 
-    `names` are the players whose computers are at that table, and `stack` is the chips with which
-    this player would start there. `house` is the name of the table's only validator, or "" if it
-    has several. `is_asking` is True while this node waits to be admitted there.
+    Attributes:
+        names: The players whose computers are at that table.
+        terms: Sentences on who made the dice there, and on what joining counts and discards.
+        is_finished: The table has finished this player's game, and joining shows its result.
+        discards: Joining discards what this player's table has played since the game split.
+        is_smaller: The table has fewer of the game's computers than this player's.
+        is_asking: This node waits to be admitted there.
     """
 
     names: tuple[str, ...]
-    stack: int
-    house: str
+    terms: tuple[Text, ...] = ()
+    is_finished: bool = False
+    discards: bool = False
+    is_smaller: bool = False
     is_asking: bool = False
 
     @property
@@ -37,11 +43,10 @@ class OfferView(msgspec.Struct, frozen=True):
         names = join_names(self.names)
         if self.is_asking:
             return f"Waiting for {names} to let you in."
-        house = f" Only {self.house}'s computer votes there, so {self.house} is the house."
-        return (
-            f"{names} continued without you. Type `continue` to rejoin with your stack of "
-            f"{self.stack:,}.{house if self.house else ''}"
-        )
+        news = f"{names} {'finished the game' if self.is_finished else 'continued'} without you."
+        action = "accept the result" if self.is_finished else "rejoin"
+        advice = f"Type `continue` to {action}, or `cancel` to decline."
+        return " ".join((news, *map(str, self.terms), advice))
 
 
 class NextGameView(Agreement, frozen=True, kw_only=True):

@@ -35,7 +35,6 @@ def test_late_click_on_rejoin_is_not_told_to_end_the_game(events: list[TraceEven
     assert "that offer has changed" in refusal
 
 
-@pytest.mark.xfail(reason="nothing unites two tables that both have a quorum (PROTOCOL 15.5)")
 def test_party_ends_at_one_table(events: list[TraceEvent]) -> None:
     last = {event.host: event.text for event in events if event.text.startswith("opens table")}
     assert len(set(last.values())) == 1

@@ -190,7 +190,7 @@ INVALID_FRAMES = {
     "presence of another key": presence_frame(Presence(BOB)),
     "unprintable name": presence_frame(Presence(Computer(replace(ANN.member, nickname="\x1b[J")))),
     "unprintable name at its table": presence_frame(Presence(ANN, online=("\x1b[J",))),
-    "unprintable house": presence_frame(Presence(ANN, house=("\x1b[J",))),
+    "unprintable dealer": presence_frame(Presence(ANN, dealers=("\x1b[J",))),
     "invalid address": presence_frame(Presence(replace(ANN, addresses=("nowhere",)))),
     "member list that nobody asked for": presence_frame(LARGE),
 }

@@ -469,13 +469,14 @@ async def test_offer_needs_a_table_and_players_and_cannot_be_accepted_once_withd
                     await ann.control.call(request)
 
 
-async def test_seat_is_taken_only_once_from_the_computer_asked_and_at_no_earlier_table(
+async def test_seat_is_taken_only_once_from_the_computer_asked_and_at_the_offered_table(
     tmp_path: Path,
 ) -> None:
     async with party(tmp_path) as group:
         ann, place, offer = await ended_beside_cys_table(group)
         old = table_of(ann).runtime.table
-        with pytest.raises(OperatorError, match="a table that you have left"):
+        place._seat_request.begin(CY.identity.public_key)
+        with pytest.raises(OperatorError, match="that offer has changed"):
             await place._take_seat(replace(offer, table=(old.record,)), ())
         for place._seat_request._asking in (None, (GINA.identity.public_key, b"")):
             await place._take_seat(offer, ())  # Storing this member list would raise an error.

@@ -20,7 +20,6 @@ from node.runtime.events import VIEW_EVENTS
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table
 from node.terminal.table_text import member_notices
-from node.views.next_game import OfferView
 from node.views.table import TableView
 from tests.node.group.lobbies import visit
 from tests.node.group.stored_groups import GROUP, KEYS, identity, running_group
@@ -30,7 +29,10 @@ from transport.base import Address
 
 pytestmark = pytest.mark.slow
 
-OFFER = "Anna and Ben continued without you. Type `continue` to rejoin with your stack of 8,400."
+OFFER = (
+    "Anna and Ben continued without you. They are at another game now. Only one computer votes "
+    "there, so Anna is the house. Type `continue` to rejoin, or `cancel` to decline."
+)
 
 
 async def wait_for(table: OpenTable, condition: Callable[[TableView], object]) -> TableView:
@@ -61,10 +63,8 @@ async def test_returning_computer_rejoins_with_its_stack_through_a_member_that_d
         await group.start("Ben", table)
         carla = await group.start("Carla", group.table("Carla", "Ben"))
         view = await wait_for(carla, lambda view: "Anna and Ben" in str(view.offer_text))
-        text = f"{OFFER} Only Anna's computer votes there, so Anna is the house."
-        assert text in member_notices(view)
-        assert view.offer == OfferView(("Anna", "Ben"), 8_400, "Anna")
-        assert f"{carla.diagnose().player}." == text
+        assert OFFER in member_notices(view)
+        assert f"{carla.diagnose().player}." == OFFER
         await group.press_continue("Carla")
         view = await wait_for(await group.next_table("Carla", carla), lambda view: view.me >= 0)
         assert view.chain == table.chain_id.hex()

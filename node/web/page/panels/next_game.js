@@ -39,7 +39,7 @@ export const isStalled = () =>
  *
  * @param {Api<"OfferView">} offer
  */
-function offerControls({ names, stack, house, is_asking: isAsking }) {
+function offerControls({ names, terms, is_finished: isFinished, is_asking: isAsking }) {
   const name = formatNames(names);
   const decline = h("button.compact", { onclick: cancel }, t("panels.next.declineOffer"));
   const count = names.length;
@@ -47,12 +47,10 @@ function offerControls({ names, stack, house, is_asking: isAsking }) {
     const owners = formatNames(names.map(ownerName));
     return [statusLine(t("panels.next.asking", { name: owners, count })), decline];
   }
-  const moved = t("panels.next.moved", { name, count, stack });
   return [
-    statusLine(
-      `${moved} ${house && t("panels.next.house", { name: house, owner: ownerName(house) })}`,
-    ),
-    primaryButton([t("panels.next.rejoin")], {
+    statusLine(t(isFinished ? "panels.next.finished" : "panels.next.moved", { name, count })),
+    h("p", terms.map(nodeText).join(" ")),
+    primaryButton([t(isFinished ? "panels.next.acceptResult" : "panels.next.rejoin")], {
       onclick: () => send({ shown: game.view.next_game.shown }),
     }),
     !game.view.next_game.has_agreed && decline, // The agreement has its own Cancel.

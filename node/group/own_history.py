@@ -1,0 +1,104 @@
+"""Checks another table of a game against what this node has stored (PROTOCOL 15.5)."""
+
+from contextlib import closing
+
+from msgspec.structs import replace
+
+from consensus.encoding import decode_as
+from consensus.protocol.effects import SealLogged
+from node.errors import OperatorError
+from node.group.branches import Branch, fits_history, may_go_back
+from node.group.move import may_lose_bets
+from node.group.open_group import OpenGroup
+from node.group.stored_tables import has_run
+from node.proofs.checkpoint import Checkpoint
+from node.replica.genesis import Descriptor
+from node.replica.loss_limit import LossLimit
+from node.results.evidence import ResultEvidence
+from node.results.standings import HeldResult, Source
+from node.results.summary import Status
+from node.runtime.runtime import ProtocolRuntime
+from node.storage.journal import open_for_reading
+from node.texts import Text
+
+
+class OwnHistory:
+    """The tables and results that a node has of the game that it is playing."""
+
+    def __init__(self, group: OpenGroup, runtime: ProtocolRuntime) -> None:
+        """`runtime` runs the node's current table."""
+        self._runtime, self._group = runtime, group
+        self._results, self._data_dir = group.results, group.player.data_dir
+        self._missed: tuple[HeldResult, Branch] | None = None
+
+    def has_attended(self, chain_id: bytes) -> bool:
+        """Return True if this node has played at a table."""
+        return self._results.own(chain_id) is not None or has_run(self._data_dir, chain_id)
+
+    def may_enter(self, chain_id: bytes) -> bool:
+        """Return False if this node has left a table for good."""
+        if not self._data_dir.table_dir(chain_id).superseded.exists():
+            return True
+        own = self._results.own(chain_id)
+        return own is not None and may_go_back(own.summary.validators, self._group.identity)
+
+    def has_ended(self, chain_id: bytes) -> bool:
+        """Return True if a verified result proves that a table has ended."""
+        result = self._results.verified(chain_id)
+        return result is not None and result.summary.status == Status.ENDED
+
+    def check_start(self, descriptor: Descriptor, checkpoint: Checkpoint) -> None:
+        """Raise `OperatorError` unless a table that starts from `checkpoint` is safe to join."""
+        limits = self._limits(descriptor)
+        if has_run(self._data_dir, checkpoint.chain_id):
+            root = self._data_dir.table_dir(checkpoint.chain_id).root
+            with closing(open_for_reading(root)) as store:
+                seals = sorted((seal.height, seal.hash) for seal in store.all_records(SealLogged))
+                block = store.final(checkpoint.state.height)
+            if not fits_history(checkpoint, seals):
+                raise OperatorError(Text("rejoin_other_history"))
+            is_start = not (checkpoint.view or checkpoint.seals)
+            is_own = is_start or (block is not None and block.hash == checkpoint.block)
+            founders = {member.identity for member in descriptor.members}
+            if is_own and may_lose_bets(checkpoint.state.membership, founders):
+                return  # They may not know the later blocks, which the player agrees to discard.
+        if limits and not any(limit.allows(checkpoint.settled) for limit in limits):
+            raise OperatorError(Text("rejoin_takes_chips"))
+
+    def _limits(self, descriptor: Descriptor) -> list[LossLimit]:
+        """Return the player's limit here, and that at the table where `descriptor` branched off."""
+        identity, table = self._group.identity, self._runtime.table
+        if (limit := self._runtime.replica.loss_limit()) is None:
+            return []
+        limits = [replace(limit, seq=0)]  # Actions cannot be replayed at another table.
+        theirs = {origin.chain_id for origin in descriptor.origins}
+        shared = (o.chain_id for o in reversed(table.descriptor.origins) if o.chain_id in theirs)
+        own = next(filter(None, map(self._results.own, shared)), None)
+        if table.chain_id not in theirs and own and (player := own.summary.player(identity)):
+            limits.append(LossLimit(identity, own.floor - player.bought_in))
+        return limits
+
+    def missed_result(self, game: bytes, witness: bytes) -> tuple[HeldResult, Branch] | None:
+        """Return the result with which others have continued `game`, and its table, or None.
+
+        The computer `witness` was a validator there. The result is verified and undecided, and
+        takes at most the player's bets.
+        """
+        candidates = [
+            held
+            for held in self._results.held(self._group.id)
+            if held.summary.continues == game and witness in held.summary.validators
+            if held.source == Source.VERIFIED and not self.has_attended(held.summary.chain_id)
+        ]
+        held = max(candidates, key=lambda held: held.rank, default=None)
+        if held is None or held.decision or not held.result.evidence:
+            return None
+        summary = held.summary
+        if self._missed is None or self._missed[0].id != held.id:
+            descriptor = decode_as(held.result.evidence, ResultEvidence).descriptor
+            dealers = tuple(p.name for p in summary.players if p.identity in summary.validators)
+            branch = Branch(chain_id=summary.chain_id, descriptor=descriptor, dealers=dealers)
+            self._missed = held, branch
+        player = summary.player(self._group.identity)
+        floors = [limit.net - limit.offered for limit in self._limits(self._missed[1].descriptor)]
+        return self._missed if player and player.net >= min(floors, default=player.net) else None
