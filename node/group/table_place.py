@@ -568,6 +568,11 @@ class TablePlace(Place):
         return super()._store_founded(table)
 
     @property
+    def is_live(self) -> bool:
+        """True if a bet that is made at this node can become final."""
+        return self._stall.is_live
+
+    @property
     def _hears_member(self) -> bool:
         return any(peer.is_member and peer.presence for peer in self.group.peers)
 

@@ -28,9 +28,10 @@ TURN_SECONDS = 0.000_5
 
 def hall_state(fallbacks: list[str]) -> Piece:
     """Return a `table` message with the fields that a phone reads."""
-    view = {"hall": True, "ended": False, "epoch": 0, "rolls": 0, "quorum_shortfall": 0}
+    view = {"hall": True, "ended": False, "epoch": 0, "rolls": 0}
     document = {
         "chain": "00", "group": "00", "guest_address": "", "seat": {"view": {"me": 1}},
+        "host": "Anna", "service": "playing",
         "view": view | {"guest_servers": [("Ben", address) for address in fallbacks]},
     }  # fmt: skip
     return Piece(msgspec.json.encode({"type": "table", "reset": True, "patch": document}))

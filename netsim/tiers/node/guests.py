@@ -17,7 +17,7 @@ from netsim.tiers.node.browser import Json
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.live_protocol import RefusedError
 from netsim.tiers.node.party import PATIENCE_SECONDS, Party
-from netsim.tiers.node.phone import Phone
+from netsim.tiers.node.phone import MovedError, Phone
 from netsim.tiers.node.players import LOOK_SECONDS, Player
 from netsim.tiers.node.screens import PhoneScreen
 from netsim.tiers.node.tables import ObservedTable
@@ -137,6 +137,9 @@ class PhoneGuest:
             self.is_waiting = True
             try:
                 envelope, results = await phone.submit(operations)
+            except MovedError as error:
+                self.refused_at = None
+                self._check_dropped(phone, error)
             except RefusedError as error:
                 self.refused_at = tables.of(runtime) if error.code else None
             else:
@@ -178,6 +181,12 @@ class PhoneGuest:
     def _check_state(self) -> None:
         assert self.phone is not None, "only a phone reports states"
         self._screen.check(self.phone)
+
+    def _check_dropped(self, phone: Phone, error: MovedError) -> None:
+        if error.is_dropped and phone.document:
+            table = self._party.tables.by_chain[bytes.fromhex(phone.document["chain"])]
+            if any(error.envelope in body.actions for _, body, _, _ in table.blocks):
+                self._fail(f"is told that a tap did not count, but table {table.number} has it")
 
     def _check_results(self, table: ObservedTable, envelope: bytes, results: list[Json]) -> None:
         refusals = [bool(result["refused"]) for result in results]

@@ -1,7 +1,7 @@
 """A phone: a client of the guest server's API that behaves like the page (PROTOCOL 11.8).
 
-It follows `node/web/page/net/api.js` and `guest.js`, with the same timeouts. It loads no files,
-and checks no proofs.
+It follows the modules in `node/web/page/net`, with the same timeouts. It loads no files, and
+checks no proofs.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -34,7 +34,13 @@ IDLE_SECONDS = 4.5
 ACTION_SECONDS = 25.0
 """A request is sent again if it has no response for this long."""
 SERVER_CHECK_SECONDS = 3.0
-"""After a failover, the interval between two searches for a better server."""
+"""The interval between looks for a better server, and the timeout of each probe."""
+QUORUM_WAIT_SECONDS = 3.0
+"""How long the server in use may lag behind another before the phone leaves it."""
+SILENCE_SECONDS = 12.0
+"""After this silence on a crowd's socket, the phone asks the fallbacks about its server."""
+STEADY_SECONDS = 12.0
+"""How long a table or a server that the phone has left must play before it goes back."""
 RETRIED_CODES = "", "rate_limited", "unavailable", "node_ended"
 
 
@@ -45,6 +51,19 @@ class _Server:
     address: str
     requests: list[trio.CancelScope] = field(default_factory=list)
     answered: tuple[str, int] = ("", 0)  # The table, and the sequence number.
+    is_chosen: bool = False  # A probe has led here.
+
+
+class MovedError(RefusedError):
+    """Raised if the phone is shown another table while its action has no result.
+
+    `is_dropped` is True if the action's sequence number is free there, so that it did not count.
+    """
+
+    def __init__(self, envelope: bytes, *, is_dropped: bool) -> None:
+        """Create the error for the signed action `envelope`."""
+        super().__init__()
+        self.envelope, self.is_dropped = envelope, is_dropped
 
 
 def _backoff(failures: int) -> int:
@@ -84,13 +103,17 @@ class Phone:
         self._keys, self._member, self._invite = keys, member_of(keys, name), invite
         self._origin, self._server, self._on_state = address, _Server(address), on_state
         self._chain = self._group = ""
-        self._is_stalled = False
+        self._shown: Json = {}  # The last `document`, which outlasts its socket.
+        self._shown_by, self._heard_at = self._server, 0.0
+        self._left_tables: set[str] = set()
+        self._playing_since: dict[str, float] = {}  # By address.
+        self._is_searching = False
         self._is_hall = True  # A newcomer assumes so, until the first state arrives.
         self.proofs_missing = self._failures = 0
         self._wanted = Watched("")  # The lobby or table at which the phone lacks a seat.
         self.has_seen_lobby = trio.Event()
         self.join_status = Watched("")
-        self._moved = trio.Event()  # Set once the phone has changed servers.
+        self._has_fallbacks = trio.Event()
         self._proof_basis: object = None
         self._unproven = trio.Event()  # Set by a state that may call for a request.
         self._proven_seat: object = None
@@ -175,6 +198,7 @@ class Phone:
             The signed action, and an `OperationResult` for each operation.
 
         Raises:
+            MovedError: The phone has changed tables. It never signs the operations again.
             RefusedError: The action is invalid, or its outcome is unknown.
         """
         chain, view, source = self._chain, self.view, self._server
@@ -183,8 +207,11 @@ class Phone:
         # What a fallback has shown may be forged, so an action based on it goes nowhere else.
         failures = 0
         while source.address == self._origin or source is self._server:
+            if chain != self._chain:
+                is_dropped = self._shown["seat"]["view"].get("seq", 0) < seq
+                raise MovedError(action.envelope, is_dropped=is_dropped)
             try:
-                results = await self._request("action", envelope=action.envelope)
+                results = await self._request("action", envelope=action.envelope, chain=chain)
             except RefusedError as error:
                 if error.code not in RETRIED_CODES:
                     raise
@@ -224,6 +251,7 @@ class Phone:
                         # The message may have been read just before the phone left this socket.
                         if self._socket.value is not socket or not self._accept(message):
                             break
+                        self._heard_at = trio.current_time()
                         if message["type"] == "heartbeat":
                             idle_seconds = max(IDLE_SECONDS, message["timeout_ms"] / 1_000)
                         # A server without a table sends heartbeats, and must not hold the phone.
@@ -233,7 +261,8 @@ class Phone:
 
     def _connect_timeout_seconds(self) -> float:
         """Return the timeout of a new socket. A retry would join the end of the node's queue."""
-        if self._is_hall and (self._failures or not self.fallbacks):
+        has_just_answered = self._server.is_chosen and self._shown_by is not self._server
+        if self._is_hall and (self._failures or has_just_answered or not self.fallbacks):
             return HALL_CONNECT_SECONDS
         return FIRST_EVENT_SECONDS * (1 if self.fallbacks else _backoff(self._failures))
 
@@ -248,6 +277,8 @@ class Phone:
                     document = next_document(self.document, message)
                 is_foreign = self.has_failed_over and document["group"] != self._group
                 if is_foreign or (document["seat"].get("node_error") and self.fallbacks):
+                    return False
+                if self._is_outdated(document):
                     return False
                 self._show(document)
             case {"type": "app", "state": {"lobby": {"chain": chain, "hall": is_hall}}}:
@@ -265,7 +296,11 @@ class Phone:
 
     def _show(self, document: Json) -> None:
         view, seat = document["view"], document["seat"]
-        self.document, self._state = document, {}
+        self.document, self._shown, self._state = document, document, {}
+        self._shown_by = self._server
+        self._left_tables.add(self._chain)
+        self._left_tables.discard(document["chain"])
+        self._playing_since.pop(self.server, None)
         self._chain, self._group = document["chain"], document["group"]
         me, seq = seat["view"].get("me", -1), seat["view"].get("seq", 0)
         self._wanted.set("" if me >= 0 or view["ended"] or view["locked"] else self._chain)
@@ -276,11 +311,14 @@ class Phone:
         if seq and basis != self._proof_basis:
             self._proof_basis = basis
             self._unproven.set()
-        self._is_stalled = view["quorum_shortfall"] > 0
         if not self.has_failed_over:
             self._is_hall = view["hall"]
             listed = (address for _, address in view["guest_servers"])
-            self.fallbacks = [address for address in listed if address != document["guest_address"]]
+            others = [address for address in listed if address != document["guest_address"]]
+            if document["service"] == "playing" or len(others) >= len(self.fallbacks):
+                self.fallbacks = others
+            if others:
+                self._has_fallbacks.set()
         self._on_state()
 
     async def _keep_joining(self, socket: LiveSocket, invite: str) -> None:
@@ -313,14 +351,13 @@ class Phone:
         self.document, self._state = {}, {}  # A page sends no tap before the new socket's state.
         self._socket.set(None)
 
-    def _use_server(self, address: str) -> None:
+    def _use_server(self, address: str, *, is_chosen: bool = False) -> None:
         """Send further requests to `address`, and abort those that are still unanswered."""
         if address != self.server:
             for request in self._server.requests:
                 request.cancel()
-            self._server = _Server(address)
+            self._server = _Server(address, is_chosen=is_chosen)
             self._socket.set(None)
-            self._moved.set()
 
     def _try_next_server(self) -> bool:
         """Switch to the next server in turn. Return False if that is the original one again."""
@@ -328,35 +365,90 @@ class Phone:
         self._use_server(addresses[(addresses.index(self.server) + 1) % len(addresses)])
         return self.has_failed_over
 
+    @property
+    def _is_stalled(self) -> bool:
+        return self._shown["service"] in {"waiting", "cut_off"}
+
+    @property
+    def _is_silent(self) -> bool:
+        return bool(self.document) and trio.current_time() > self._heard_at + SILENCE_SECONDS
+
+    def _is_steady(self, address: str, status: str) -> bool:
+        """Note a server's status, and return True if it has been playing for `STEADY_SECONDS`."""
+        if status != "playing":
+            self._playing_since.pop(address, None)
+            return False
+        now = trio.current_time()
+        return now >= self._playing_since.setdefault(address, now) + STEADY_SECONDS
+
+    def _is_outdated(self, document: Json) -> bool:
+        if document["chain"] not in self._left_tables or document["service"] == "ended":
+            return False
+        has_origin_moved = self._shown_by.address == self.server == self._origin
+        return not (has_origin_moved or self._is_steady(self.server, document["service"]))
+
     async def _look_for_better_server(self) -> None:
-        """Return to the original server once it has a live table, and leave a stalled fallback."""
-
-        async def try_server(source: _Server, address: str) -> None:
-            if not await self._has_live_table(address):
-                return
-            is_origin = address == self._origin
-            # Nodes gain a quorum at slightly different times.
-            await trio.sleep(0 if is_origin else SERVER_CHECK_SECONDS)
-            is_needed = is_origin or not await self._has_live_table(source.address)
-            if is_needed and source is self._server:
-                self._use_server(address)
-
+        await self._has_fallbacks.wait()
+        await trio.sleep(self._random.uniform(0, SERVER_CHECK_SECONDS))
         async with trio.open_nursery() as nursery:
             while True:
-                await self._moved.wait()
-                await trio.sleep(SERVER_CHECK_SECONDS)
                 if self.has_failed_over:
-                    for address in self._origin, *(self.fallbacks if self._is_stalled else ()):
-                        if address != self.server:
-                            nursery.start_soon(try_server, self._server, address)
+                    nursery.start_soon(self._return_to_origin)
+                is_stranded = self.document and (self._is_stalled or self._is_silent)
+                if is_stranded and not self._is_searching:
+                    self._is_searching = True
+                    nursery.start_soon(self._leave_for_fallback)
+                await trio.sleep(SERVER_CHECK_SECONDS)
 
-    async def _has_live_table(self, address: str) -> bool:
+    async def _return_to_origin(self) -> None:
+        with self._using(self._server):
+            is_wary = self._server.is_chosen and not self._is_stalled
+            if await self._usable_service(self._origin, is_wary=is_wary):
+                self._use_server(self._origin, is_chosen=True)
+
+    async def _leave_for_fallback(self) -> None:
+        usable, host = list[str](), self._shown["host"]
+
+        async def probe(address: str) -> None:
+            service = await self._usable_service(address)
+            if service and (self._is_stalled or host not in service["linked"]):
+                usable.append(address)
+                await trio.sleep(QUORUM_WAIT_SECONDS)
+
+        with self._using(self._server):
+            async with trio.open_nursery() as nursery:
+                for address in self._candidates():
+                    nursery.start_soon(probe, address)
+            if usable and await self._is_still_stranded():
+                self._use_server(self._random.choice(usable), is_chosen=True)
+        self._is_searching = False
+
+    def _candidates(self) -> list[str]:
+        view, skipped = self._shown["view"], {self.server}
+        if self._is_hall and self._shown["service"] == "waiting" and not self._is_silent:
+            linked = (slot for slot, path in view["connections"].items() if path)
+            names = {view["players"][slot]["name"] for slot in linked}
+            skipped.update(address for name, address in view["guest_servers"] if name in names)
+        return [address for address in self.fallbacks if address not in skipped]
+
+    async def _is_still_stranded(self) -> bool:
+        return self._is_silent or (self._is_stalled and not await self._usable_service(self.server))
+
+    async def _usable_service(self, address: str, *, is_wary: bool = False) -> Json:
+        """Return a server's `Service` if the phone could play through it, and otherwise {}."""
+        service: Json = {"status": "", "group": ""}
         with suppress(RefusedError), trio.move_on_after(SERVER_CHECK_SECONDS):
-            state = await self.browser.fetch(address, "GET", "table")
-            is_running = state["group"] == self._group and not state["view"]["ended"]
-            is_current = state["chain"] == self._chain or is_running
-            return bool(is_current and not state["view"]["quorum_shortfall"])
-        return False
+            path = f"service?pass={self._pass(address)}"
+            service = await self.browser.fetch(address, "GET", path)
+        is_steady = self._is_steady(address, service["status"])
+        if service["group"] != self._group:
+            return {}
+        if service["status"] == "ended":
+            is_usable = service["chain"] == self._chain or self._is_stalled
+            return service if is_usable and service["chain"] not in self._left_tables else {}
+        if is_wary or service["chain"] in self._left_tables:
+            return service if is_steady else {}
+        return service if service["status"] == "playing" else {}
 
     async def _request(self, kind: str, **fields: object) -> Any:  # noqa: ANN401  (JSON)
         with self._using(self._server), trio.move_on_after(ACTION_SECONDS):

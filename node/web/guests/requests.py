@@ -16,6 +16,7 @@ from node.web.api.requests import OperationResult, operation_results
 from node.web.guests.server import Guest
 from node.web.http.server import Response
 from node.web.state.messages import JoinReply, LiveRequest, ShortText
+from node.web.state.service import Service, service_of
 
 ROUTES = Routes()
 
@@ -96,9 +97,12 @@ class ForwardAction(LiveRequest, frozen=True, tag="action"):
 
     A resent action executes at most once. It gets the same reply if the node still has its result,
     and otherwise the error `refused`, which means that it may or may not have executed.
+    If `chain`, the id for which it is signed, is given and is not that of the node's table, the
+    error is `unavailable`.
     """
 
     envelope: bytes
+    chain: str = ""
 
     async def handle(self, caller: Guest) -> tuple[OperationResult, ...]:
         if (size := len(self.envelope)) > GUEST_ACTION_BYTES_MAX:
@@ -107,11 +111,21 @@ class ForwardAction(LiveRequest, frozen=True, tag="action"):
                 ErrorCode.INVALID,
             )
         table = await caller.node.at_table()
+        if self.chain not in {"", table.runtime.table.chain_id.hex()}:
+            raise OperatorError("this computer is at another table", ErrorCode.UNAVAILABLE)
         height, receipts = await table.runtime.forward(self.envelope)
         await caller.server.budget.next_turn(goes_ahead=True)
         results = operation_results(((height, receipt) for receipt in receipts), table.rules)
         proof = table.runtime.recent_blocks.action_proof(height, self.envelope)
         return (replace(results[0], proof=proof.hex()), *results[1:]) if results else ()
+
+
+@ROUTES.add("GET /service", callers=Callers.GUESTS)
+class GetService(Request, frozen=True):
+    """Get whether a phone can play through this node."""
+
+    async def handle(self, caller: Guest) -> Service:
+        return service_of(await caller.node.at_table())
 
 
 @ROUTES.add("GET /failover-frame", callers=Callers.GUESTS, media_type="text/html")

@@ -38,6 +38,7 @@ from node.network.interfaces import (
     is_port_free,
     local_networks,
 )
+from node.replica.membership import Membership
 from node.results.game_report import Excerpts
 from node.runtime.events import GroupChanged
 from node.runtime.surroundings import Tally
@@ -167,6 +168,7 @@ class GuestServer(BaseServer):
         self.report = SharedReport()
         self._hall_bytes = HALL_BYTES  # Less if this process may open only a few files.
         self._has_warned_of_files = False
+        self._last_table: OpenTable | None = None
 
     async def run(self) -> None:
         """Keep the guests' pages up to date, and accept connections after `open`."""
@@ -330,6 +332,7 @@ class GuestServer(BaseServer):
             table.runtime.announcer.set_guest_address(address)
 
     async def _follow_table(self, table: OpenTable) -> None:
+        self._last_table = table
         self._remember_group()
         if self.address.value:
             table.runtime.announcer.set_guest_address(self.address.value)
@@ -393,19 +396,23 @@ class GuestServer(BaseServer):
                     self._announce(address)
             await wait_for_tick(ADDRESS_POLL_SECONDS)
 
+    @property
+    def _membership(self) -> Membership | None:
+        """The table's members. During a move they stay, or else all phones would be strangers."""
+        table = self._node.table or self._last_table
+        return None if table is None else table.runtime.replica.final.membership
+
     def _seat_of(self, request: HttpRequest) -> str:
         """Return the key, in hexadecimal, of the seated guest whose pass a request has, or ""."""
-        table, seat_pass = self._node.table, _pass_of(request)
-        if table is None or seat_pass is None:
+        membership, seat_pass = self._membership, _pass_of(request)
+        if membership is None or seat_pass is None:
             return ""
-        membership = table.runtime.replica.final.membership
         return seat_pass.key.hex() if self._group.desk.proves_seat(membership, seat_pass) else ""
 
     def is_seated(self, key: bytes) -> bool:
-        """Return True if a table is running, and the phone with this key has a seat at it."""
-        if (table := self._node.table) is None:
-            return False
-        return self._group.desk.is_seated(table.runtime.replica.final.membership, key)
+        """Return True if the phone with this key has a seat at the table."""
+        membership = self._membership
+        return membership is not None and self._group.desk.is_seated(membership, key)
 
     def _ask_desk(self, request: HttpRequest) -> bool:
         """Return the desk's verdict on a request from outside, or False if its address is gone."""
@@ -426,9 +433,7 @@ class GuestServer(BaseServer):
     @override
     def admission_version(self) -> object:
         """Return what changes with the public address, with a reset, and when a seat is lost."""
-        lost_seats = 0
-        if (table := self._node.table) is not None:
-            lost_seats = table.runtime.replica.final.membership.removed_count
+        lost_seats = 0 if self._membership is None else self._membership.removed_count
         return self._group.public_url, self._group.roster.invite_salt, lost_seats
 
     @override

@@ -55,6 +55,7 @@ from node.web.http.channel import Message, Piece
 from node.web.state.messages import TableMessage
 from node.web.state.patches import BY_SLOT, Json, apply_patch, assemble, make_patch
 from node.web.state.proofs import AccountProof, BlockReply, TableProofs
+from node.web.state.service import ServiceStatus, founding_keys, service_status
 from transport.rate_limit import TokenBucket
 from transport.wakeup import next_tick
 
@@ -100,6 +101,9 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
         descriptor: The table's descriptor in hexadecimal, whose hash is the table id. A guest's
             page takes the limits and the first validators from it.
         group: The group id in hexadecimal. A guest has one key for each group.
+        service: The `Service.status` of the node.
+        founding_keys: The name and first consensus key, in hexadecimal, of this table's founders
+            and other computers. A page trusts no others as the founders of a fallback's table.
         terms: The table's rules as `Label: value`. A page compares them with the last game's.
         view: The table from the viewer's seat. In a crowd, it lists only some players, and only
             the viewer's payouts. A list by slot that has gaps is sent as an object.
@@ -138,6 +142,8 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
     chain: str
     descriptor: str = ""
     group: str = ""
+    service: ServiceStatus = "playing"
+    founding_keys: tuple[tuple[str, str], ...] = ()
     terms: tuple[str, ...] = ()
     view: TableView
     totals: Totals = msgspec.field(default_factory=Totals)
@@ -278,10 +284,10 @@ def game_page_state(rules: GameRules, view: TableView) -> PageState:
     )
 
 
-def _headline(view: TableView) -> TableView:
-    """Return `view` without what each bet or arrival changes."""
-    return replace(
-        view, height=0, state_root="", clock_ms=0, players=(), member_keys=(), connections=(),
+def _headline(state: PageState) -> object:
+    """Return the node's service, and its view without what each bet or arrival changes."""
+    return state.service, replace(
+        state.view, height=0, state_root="", clock_ms=0, players=(), member_keys=(), connections=(),
         bank=0, layout=0, minted=0, bank_spare=0, bank_share=0, sessions=(), recent_rolls=(),
     )  # fmt: skip
 
@@ -467,7 +473,7 @@ class TableFeed:
         self._requests: dict[str, JoinRequestView] | None = None
         self._watchers: dict[bytes, dict[Callable[[], None], None]] = {}  # By member.
         self._woken_at: dict[bytes, float] = {}  # For the members in `_watchers`.
-        self._headline: TableView | None = None  # As of the last heartbeat.
+        self._headline: object = None  # As of the last heartbeat.
         self._actors: list[int] = []  # The slots that have acted since the last update.
         self._member_count = 0  # As of the last update.
         self._broadcast_at = 0.0  # From this time, an update goes to the whole of a crowd.
@@ -574,7 +580,7 @@ class TableFeed:
         """Return everybody, or those who are stale if a large crowd has done nothing but bet."""
         if self._member_count > LARGE_CROWD and self._watchers and (table := self.node.table):
             sessions = table.runtime.replica.final.game.sessions
-            before, self._headline = self._headline, _headline(self._part(table, -1).state.view)
+            before, self._headline = self._headline, _headline(self._part(table, -1).state)
             if before == self._headline and sum(map(bool, sessions)) <= 1:
                 since = trio.current_time() - LARGE_STALE_SECONDS + HEARTBEAT_SECONDS / 2
                 return [member for member, at in self._woken_at.items() if at < since]
@@ -653,6 +659,8 @@ class TableFeed:
             else view.players[own_slot].name,
             descriptor=proofs.descriptor,
             group=descriptor.group.hex(),
+            service=service_status(table),
+            founding_keys=founding_keys(table),
             terms=_terms(descriptor.params, table.rules, is_hall=view.hall),
             guest_address=self.shown_address,
             full=guests >= GUESTS_MAX,

@@ -59,7 +59,7 @@ declare global {
   /** `isOffline` is set while the page cannot reach the lobby, or the owner's node. */
   type App = Api<"AppState"> & { isOffline?: boolean };
   /** A server of the API. The object is replaced whenever the page switches servers. */
-  type Server = { url: string; requests: AbortController };
+  type Server = { url: string; requests: AbortController; isChosen?: boolean };
   /** The page's end of what carries a live socket: a WebSocket, or a link through a relay. */
   interface Channel {
     /** Closes the channel. No message arrives after that. */
@@ -77,7 +77,11 @@ declare global {
   /** The part of the game model that follows from the node's state. */
   type NodeGame = ReturnType<typeof buildGame>;
   /** The game model. */
-  interface Game extends NodeGame {
+  interface Game extends NodeGame, Lineage {
+    /** A fallback's table has a founder whom the original server has not listed. */
+    hasUnknownDealers?: boolean;
+    /** The last change of tables within this game. `at` is in `performance.now()` time. */
+    move?: { at: number; hasDiscarded: boolean };
     /** The viewer's stakes with the pending changes. */
     displayedBets: Stakes;
     /** By `rollKey`. */
@@ -126,6 +130,9 @@ declare global {
   type Decoded = any;
   /** The validators of one epoch. `seed` decides the order of their turns as the leader. */
   type Validators = { table: Bytes; epoch: number; keys: Bytes[]; names: string[]; seed: Bytes };
+  /** `gameId` is the id of the first table. `lastHeights` has each table's last block that counts. */
+  type Lineage = { gameId: string; startHeight: number; lastHeights: Map<string, number> };
+  type BlockId = { chain: string; height: number };
   type ValidatorSet = Pick<Validators, "epoch" | "names">;
   /** `chips` has each player's net win, by the player's index. */
   type SettledRoll = {
@@ -136,7 +143,8 @@ declare global {
     chips: number | null;
     seed: string;
   };
-  type ProvedState = Pick<PageState, "chain" | "descriptor" | "view" | "proof" | "account_proof">;
+  type ProvedState = Pick<PageState, "chain" | "descriptor" | "view" | "proof" | "account_proof"> &
+    Pick<Game, "hasUnknownDealers">;
   /** `identity` is "" unless the viewer is a guest. */
   type Viewer = { chain: string; descriptor: string; slot: number; identity: string };
   /** What a node says about the validators, an action or a roll. */
@@ -151,13 +159,17 @@ declare global {
     codes?: number[];
     rolls?: SettledRoll[];
     house?: string | null;
+    /** That of the block that has settled `rolls`. */
+    height?: number;
   };
 
   /** A batch of operations that a node has replied to. */
   interface Submitted {
     /** One for each operation. */
-    results: OrFailure<Api<"OperationResult">[]>;
+    results: OrFailure<Api<"OperationResult">[]> & { code?: string };
     /** A guest's signed action. */
     envelope?: Bytes;
+    /** Its sequence number. */
+    seq?: number;
   }
 }

@@ -32,7 +32,7 @@ UNCHECKED = {
         "LobbyState": "terms",
     },
     "It depends on one node's links, clock or build, which no block records.": {
-        "PageState": "guest_address",
+        "PageState": "guest_address service",
         "TableView": "connections guest_servers no_vote_text clock_text version_text clock_ms",
         "AppState": "build",
         "LobbyState": "has_network",
@@ -42,7 +42,11 @@ UNCHECKED = {
         "AppState": "stage",
         "LobbyState": "table group chain host is_table hall game players agreement",
     },
-    "The page verifies these bytes itself.": {"BlockReply": "block", "AccountProof": "leaf"},
+    "The page verifies these bytes itself.": {
+        "PageState": "founding_keys",
+        "BlockReply": "block",
+        "AccountProof": "leaf",
+    },
     "The ledger does not model the rule.": {
         "TableView": "shooter_tentative",
         "BetControl": "can_call",

@@ -53,7 +53,7 @@ export function keepChipInTray() {
   if (!trayChips(game).includes(betting.chip)) [betting.chip] = trayChips(game);
 }
 
-const rebuyItem = () => `rebuy ${game.chain} ${game.view.session}`;
+const rebuyItem = () => `rebuy ${game.gameId} ${game.view.session}`;
 
 /** Stop suggesting the bets and the chip that have lost the viewer's last stack. */
 export function noteRebuy() {
@@ -70,7 +70,7 @@ export function startBettingRound() {
   betting.undoStack = [];
 }
 
-/** Drop all changes, because they belong to the previous table. */
+/** Drop all changes, because they belong to another game or to a discarded branch. */
 export function forgetBets() {
   startBettingRound();
   betting.pending = {};
@@ -79,7 +79,7 @@ export function forgetBets() {
 }
 
 /** @param {string} name */
-const stakeItem = (name) => `stake ${game.chain} ${name}`;
+const stakeItem = (name) => `stake ${game.gameId} ${name}`;
 
 /**
  * Return the stake that this tab's own taps last made on a bet. A node cannot raise it.

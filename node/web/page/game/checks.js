@@ -6,6 +6,7 @@ import { isBigScreen, isOwner } from "../lib/viewer.js";
 import { t } from "../texts/catalog.js";
 import { withVerifiedBets } from "../verify/bets.js";
 import { genesisValidators } from "../verify/finality.js";
+import { includesBlock, lineageOf } from "../verify/lineage.js";
 import { diceFromProof, fromHex, toHex } from "../verify/proof.js";
 import { hasFailedCheck, reportFailedCheck } from "./failure.js";
 import { feedback } from "./feedback.js";
@@ -13,7 +14,7 @@ import { buildGame } from "./model.js";
 import { verifyAccepted, verifyClaim, verifyRoll } from "./proofs.js";
 import { outcomeOf } from "./rolls.js";
 
-/** @typedef {{chain: string, descriptor: Bytes, validatorSet: ValidatorSet}} GuestTable */
+/** @typedef {{chain: string, descriptor: Bytes, validatorSet: ValidatorSet, first: Validators}} GuestTable */
 
 const VERIFIED_REDRAW_MS = 150;
 
@@ -21,6 +22,8 @@ const VERIFIED_REDRAW_MS = 150;
 export const checks = {
   /** @type {Game["rollValidity"]} */
   rollValidity: new Map(),
+  /** @type {Map<string, BlockId>} The block that has proven each valid roll, by `rollKey`. */
+  rollBlocks: new Map(),
   isVerifying: false,
   /** @type {Timer} Draws a new check mark if no state update does so first. */
   verifiedRedrawTimer: undefined,
@@ -34,7 +37,7 @@ export const checks = {
   /**
    * The dice that a node has shown and whose settlement has not arrived, oldest first.
    *
-   * @type {{number: number, dice: number[], chain: string, session: number, serial?: number}[]}
+   * @type {(BlockId & {number: number, dice: number[], session: number, serial?: number})[]}
    */
   earlyRolls: [],
   /**
@@ -67,18 +70,41 @@ export const rollKey = ({ serial, number, dice, payouts } = {}) =>
  */
 export function checkedGame(state) {
   const { chain } = state;
-  const verificationFailed = hasFailedCheck(chain);
-  if (isOwner) return { ...buildGame(state), verificationFailed };
-  if (checks.table?.chain !== chain) {
+  if (!isOwner && checks.table?.chain !== chain) {
     const descriptor = fromHex(state.descriptor);
-    const { table: id, epoch, names } = genesisValidators(descriptor);
-    if (toHex(id) !== chain) throw new Error(t("table.trust.wrongRules"));
-    checks.table = { chain, descriptor, validatorSet: { epoch, names } };
+    const first = genesisValidators(descriptor);
+    if (toHex(first.table) !== chain) throw new Error(t("table.trust.wrongRules"));
+    checks.table = { chain, descriptor, validatorSet: first, first };
     checks.requestedHeight = 0;
   }
-  if (state.view.epoch > checks.table.validatorSet.epoch) verifyValidators(checks.table, state);
-  const model = buildGame(withVerifiedBets(state, checks.table.descriptor));
-  return { ...model, verificationFailed, validatorSet: checks.table.validatorSet };
+  const descriptor = checks.table?.descriptor ?? fromHex(state.descriptor);
+  const lineage = lineageOf(chain, descriptor);
+  const checked = { ...lineage, verificationFailed: hasFailedCheck(lineage.gameId) };
+  if (!checks.table) return { ...buildGame(state), ...checked };
+  const { validatorSet, first } = checks.table;
+  if (state.view.epoch > validatorSet.epoch) verifyValidators(checks.table, state);
+  const hasUnknownDealers = Boolean(state.server.url) && !areListed(first, state.founding_keys);
+  return {
+    ...buildGame(withVerifiedBets(state, descriptor)),
+    ...checked,
+    validatorSet,
+    hasUnknownDealers,
+  };
+}
+
+/**
+ * Return true if a table's first validators are distinct computers, under their own names. Anybody
+ * can make up a descriptor that gives the players' names to other keys.
+ *
+ * @param {Validators} validators
+ * @param {PageState["founding_keys"]} listed
+ */
+function areListed({ keys, names }, listed) {
+  const unused = new Map(listed.map(([name, key]) => [key, name]));
+  const isListed = keys
+    .map(toHex)
+    .every((key, i) => unused.get(key) === names[i] && unused.delete(key));
+  return isListed && keys.length > 0;
 }
 
 /**
@@ -102,11 +128,12 @@ async function verifyValidators(verified, state) {
  * Set `game.earlyRoll`, and report a node whose dice differ from those that were shown early.
  *
  * Early dice have no proof. They are compared with the settled roll, which `verifyRecentRolls`
- * verifies. They stay on the page if the node restarts or another node takes over.
+ * verifies. They stay on the page if the node restarts or another node takes over. They also bind
+ * a table that continues from the block at which they were shown, or from a later one.
  */
 export function trackEarlyRoll() {
   const { chain, recentRolls, view } = game;
-  const { session } = view;
+  const { session, height } = view;
   // The serial number of a settled roll is verified, so it takes precedence.
   const serial = (recentRolls.at(-1) ?? view.early_roll)?.serial;
   const next = { number: game.view.rolls + 1, dice: view.early_roll?.dice };
@@ -114,14 +141,14 @@ export function trackEarlyRoll() {
   const shownAs = ({ number }) =>
     checks.earlyRolls.find(
       (roll) =>
-        roll.chain === chain &&
+        includesBlock(game, roll) &&
         roll.number === number &&
         (serial === undefined ? roll.session === session : roll.serial === serial),
     );
   if (game.rolling && next.dice && !shownAs(next))
     checks.earlyRolls = [
       ...checks.earlyRolls,
-      { ...next, dice: next.dice, chain, session, serial },
+      { ...next, dice: next.dice, chain, height, session, serial },
     ].slice(-historyRolls());
   /** @param {{number: number, dice?: number[]}} roll */
   const differs = (roll) =>
@@ -147,9 +174,10 @@ export async function verifyRecentRolls() {
     const results = checks.rollValidity; // The map may be replaced during the await.
     const { chain } = game;
     const key = rollKey(roll);
-    const { isValid, house } = await verifyRoll(game, roll);
-    if (chain !== game.chain) continue; // The proof may be from the next game.
+    const { isValid, house, height = 0 } = await verifyRoll(game, roll);
+    if (chain !== game.chain) continue; // The proof may be from the next table.
     results.set(key, isValid && (typeof house === "string" ? { house } : true));
+    if (isValid) checks.rollBlocks.set(key, { chain, height });
     if (isValid === false) reportFailedCheck();
     clearTimeout(checks.verifiedRedrawTimer);
     checks.verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
@@ -177,14 +205,18 @@ export async function verifyResults(state, envelope, operations, results) {
   feedback.resultsChecked();
 }
 
-/**
- * Keep only the results for which `shouldKeep(isValid)` is true. The rest are verified again.
- *
- * @param {(validity: Validity) => boolean} [shouldKeep]
- */
-export function resetRollValidity(shouldKeep = (_isValid) => false) {
+/** Let the rolls whose proofs were unavailable be verified again. */
+export function retryUncheckedRolls() {
+  checks.rollValidity = new Map([...checks.rollValidity].filter(([, isValid]) => isValid !== null));
+}
+
+/** After a change of tables, keep only the check marks of the rolls that were carried along. */
+export function keepCarriedMarks() {
+  checks.rollBlocks = new Map(
+    [...checks.rollBlocks].filter(([, block]) => includesBlock(game, block)),
+  );
   checks.rollValidity = new Map(
-    [...checks.rollValidity].filter(([, isValid]) => shouldKeep(isValid)),
+    [...checks.rollValidity].filter(([key]) => checks.rollBlocks.has(key)),
   );
 }
 

@@ -6,19 +6,19 @@ import { t } from "../texts/catalog.js";
 import { feedback } from "./feedback.js";
 
 /**
- * Return true if a check has failed on this page, or in this browser at the table `chain`.
+ * Return true if a check has failed on this page, or in this browser during that game.
  *
- * @param {string} chain
+ * @param {string} gameId
  */
-export const hasFailedCheck = (chain) =>
-  game?.verificationFailed || Boolean(localStorage.getItem(`failed ${chain}`));
+export const hasFailedCheck = (gameId) =>
+  game?.verificationFailed || Boolean(localStorage.getItem(`failed ${gameId}`));
 
 export const failedCheckText = () =>
   `${t("table.trust.failed.title")} ${t("table.trust.failed.text")}`;
 
 /** Warn that the node has sent something that contradicts the table's signatures. */
 export function reportFailedCheck() {
-  localStorage.setItem(`failed ${game.chain}`, "1");
+  localStorage.setItem(`failed ${game.gameId}`, "1");
   game.verificationFailed = true;
   try {
     redraw();

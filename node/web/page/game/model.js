@@ -79,6 +79,8 @@ export function buildGame(state) {
     playerCount: isCrowd ? totals.players : members.filter((member) => !member.is_table).length,
     areOthersReady: !awaitsTimer && totals.betting <= Number(Boolean(me?.seated && !me.ready)),
     waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
+    // The owner is told more, in the question whether to continue.
+    isCutOff: state.service === "cut_off" && !view.ended && !(isOwner && hasControls),
     areas: new Map(areas.map((area) => [area.name, area])),
     betControls: new Map(state.bet_controls.map((control) => [control.name, control])),
     myBets: me ? stakesOf(me) : {},
@@ -92,6 +94,9 @@ export function buildGame(state) {
     resolvedBets: lastResolvedBets(view),
   };
 }
+
+/** Return true if the page's node can make nothing final. @param {Game} game */
+export const isHeldUp = (game) => game.isCutOff || game.waitingFor.length > 0;
 
 /** @param {PlayerView} player */
 const stakesOf = ({ bets }) => Object.fromEntries(bets.map((bet) => [bet.name, bet.stake]));

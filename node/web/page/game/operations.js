@@ -110,6 +110,7 @@ export const toProtocol = (operation) =>
 
 const LIMITS = isOwner ? OWNER_LIMITS : GUEST_LIMITS;
 const WAITING_MS = 1_500; // After this time without a result, the page says that a tap is waiting.
+const NEXT_TABLE_MS = 5_000; // How long a node may take to open the next table.
 /** Repeating one of these for the same roll changes nothing, but uses up a guest's share. */
 const IDEMPOTENT = ["ready", "roll"];
 
@@ -131,6 +132,8 @@ export const sending = {
   /** @type {Promise<void>[]} For each of the latest batches, resolves once it has its results. */
   answered: [],
   resultChecks: Promise.resolve(),
+  /** Ends the wait in `nextTable`. */
+  onNextTable: () => {},
 };
 
 /**
@@ -266,11 +269,19 @@ async function sendBatch(batch) {
   const operations = batch.map((entry) => entry.operation);
   const [state, previous] = [game, sending.answered.at(-1)];
   /** @type {Submitted} */
-  const { results: reply, envelope } = isOwner
+  const {
+    results: reply,
+    envelope,
+    seq = state.view.seq + 1,
+  } = isOwner
     ? { results: await sendOperations(operations) }
     : await guest.submit(state, operations.map(toProtocol));
   await previous; // The node may answer in any order, but taps get their results in theirs.
-  const error = Array.isArray(reply) ? t("table.outcomeUnknown") : reply.error;
+  // The owner's node closes its table before it shows the next one.
+  if (reply.code === "no_table" && game.chain === state.chain) await nextTable();
+  const error = Array.isArray(reply)
+    ? t("table.outcomeUnknown")
+    : movedText(state, seq) || reply.error;
   const failure = { height: 0, refused: error || t("table.blocked.disconnected") };
   batch.forEach((entry, i) => {
     const result = Array.isArray(reply) && reply[i];
@@ -284,9 +295,34 @@ async function sendBatch(batch) {
     );
 }
 
-/** Drop the operations that have not been sent yet, because their table is gone. */
-export function dropOutbox() {
+/** @returns {Promise<void>} Resolves once the page shows another table, or should have. */
+const nextTable = () =>
+  new Promise((resolve) => {
+    sending.onNextTable = resolve;
+    setTimeout(resolve, NEXT_TABLE_MS);
+  });
+
+/**
+ * Return what has become of an action without a result, or "" if the page is still at its table.
+ *
+ * @param {Game} state The game model from which the action was built.
+ * @param {number} seq The lowest sequence number that it can have. A move carries these numbers.
+ */
+function movedText(state, seq) {
+  if (state.chain === game.chain) return "";
+  if (state.gameId !== game.gameId) return t("table.previousGame");
+  const isDropped = game.lastHeights.has(state.chain) && game.view.seq < seq;
+  return t(isDropped ? "table.moved.tapDropped" : "table.moved.tapUnanswered");
+}
+
+/**
+ * Drop the operations that have not been sent yet, because their table is gone.
+ *
+ * @param {Game} before The last game model of that table.
+ */
+export function dropOutbox(before) {
   for (const entry of sending.outbox.splice(0))
-    settle(entry, { height: 0, refused: t("table.previousGame") });
+    settle(entry, { height: 0, refused: movedText(before, Infinity) });
   sending.newest = null;
+  sending.onNextTable();
 }

@@ -27,8 +27,13 @@ worker.onmessage = ({ data: [id, result] }) => {
  *
  * @param {ProvedState} state
  * @param {Claim} claim
+ * @returns {Promise<Verdict>}
  */
-export async function verifyClaim({ chain, descriptor, view: { me: slot } }, claim) {
+export async function verifyClaim(
+  { chain, descriptor, view: { me: slot }, hasUnknownDealers },
+  claim,
+) {
+  if (hasUnknownDealers) return { needsSeatProof: true }; // Their signatures prove nothing.
   const viewer = { chain, descriptor, slot, identity };
   /** @type {(seatProof: object) => Promise<Verdict>} */
   const ask = (seatProof) =>
@@ -76,8 +81,9 @@ function partsFor({ proof, account_proof: account }, { serial, number }, slot) {
  *
  * @param {ProvedState} state It has the proofs of the latest roll. Others are requested.
  * @param {Roll} roll The roll as the node reported it.
- * @returns {Promise<{isValid: ?boolean, house?: ?string, secrets?: Bytes}>} `isValid` is null if a
- *   proof is unavailable or unreadable. `house` is a name if one validator made the roll alone.
+ * @returns {Promise<{isValid: ?boolean, house?: ?string, secrets?: Bytes, height?: number}>}
+ *   `isValid` is null if a proof is unavailable or unreadable. `house` is a name if one validator
+ *   made the roll alone. `height` is that of the block.
  */
 export const verifyRoll = (state, roll) =>
   compareWithProof(state, roll).catch(() => ({ isValid: null }));
@@ -90,7 +96,7 @@ async function compareWithProof(state, roll) {
   const parts =
     partsFor(state, roll, slot) ?? partsFor(await askOnce("payout_proof", query), roll, slot);
   if (!parts) return { isValid: null };
-  const { needsSeatProof, rolls, house } = await verifyClaim(state, parts);
+  const { needsSeatProof, rolls, house, height } = await verifyClaim(state, parts);
   const signed = rolls?.find((settled) => settled.serial === serial && settled.number === number);
   if (needsSeatProof || signed?.chips === null) return { isValid: null };
   const own = payouts.filter((payout) => payout.player === slot).map(({ chips }) => chips);
@@ -103,5 +109,5 @@ async function compareWithProof(state, roll) {
     String(signed.dice) === String(dice) &&
     String(diceFromProof(parts.secrets, roll)) === String(dice) &&
     signed.chips === total(own);
-  return { isValid, house, secrets: parts.secrets };
+  return { isValid, house, height, secrets: parts.secrets };
 }

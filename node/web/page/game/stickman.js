@@ -8,8 +8,9 @@ import { msUntil } from "../net/clock.js";
 import { t } from "../texts/catalog.js";
 import { canAffordBet } from "./amounts.js";
 import { stickmanCall } from "./calls.js";
-import { outageOf } from "./model.js";
+import { isHeldUp, outageOf } from "./model.js";
 
+const MOVE_NOTICE_MS = 12_000;
 const AUTO_ROLL_SECONDS = 10; // The automatic roll is counted down only in its last seconds.
 
 /**
@@ -29,8 +30,29 @@ export function statusOf(game) {
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
   if (game.isTapWaiting && !key && !game.rolling)
     return { headline, result: "", hint: t("table.hint.tapWaiting"), net, isCall: true };
+  if (hasJustMoved(game) && !key) {
+    const discarded = game.move?.hasDiscarded ? t("table.moved.discarded") : "";
+    return {
+      headline,
+      result,
+      hint: `${discarded} ${dealersText(game)}`.trim(),
+      net,
+      isCall: false,
+    };
+  }
   const hidesResult = game.view.paused || game.connectionError;
   return { headline, result: hidesResult ? "" : result, hint, net, isCall: !key };
+}
+
+/** @param {Game} game */
+const hasJustMoved = ({ move }) => move && performance.now() < move.at + MOVE_NOTICE_MS;
+
+/** Return the sentence on who makes the dice of a game that has moved. @param {Game} game */
+export function dealersText({ validatorSet: { names }, hasUnknownDealers }) {
+  if (hasUnknownDealers) return t("table.trust.unknown.title");
+  if (!names.every(Boolean)) return t("table.moved.unnamed");
+  if (names.length === 1) return t("table.moved.house", { name: memberName(names[0]) });
+  return t("table.moved.dealers", { names: formatNames([...names].sort()) });
 }
 
 /**
@@ -44,7 +66,7 @@ export function clockText({ view: { minutes_left: n }, hasPuck }) {
 }
 
 const state = {
-  lastCall: { chain: "", rolls: 0 }, // When this page first saw that time is up.
+  lastCall: { gameId: "", rolls: 0 }, // When this page first saw that time is up.
 };
 
 /**
@@ -52,9 +74,9 @@ const state = {
  *
  * @param {Game} game
  */
-function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, chain }) {
+function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, gameId }) {
   if (minutesLeft !== 0 || rolling) return false;
-  if (state.lastCall.chain !== chain) state.lastCall = { chain, rolls };
+  if (state.lastCall.gameId !== gameId) state.lastCall = { gameId, rolls };
   return state.lastCall.rolls === rolls;
 }
 
@@ -153,7 +175,7 @@ function noticeTexts(game, key) {
  * @returns {?Countdown}
  */
 export function countdownOf(game) {
-  const isStopped = game.view.paused || game.rolling || game.view.ended || game.waitingFor.length;
+  const isStopped = game.view.paused || game.rolling || game.view.ended || isHeldUp(game);
   if (isStopped || game.connectionError || game.isInOtherTab) return null;
   const isBetting = msUntil(game.view.roll_allowed_ms) > 0;
   const botsWait = app?.practice && !game.view.match?.is_quick;
@@ -192,7 +214,11 @@ function noticeKey(game) {
   if (game.view.ended) return game.view.minutes_left === 0 ? "timeUp" : "ended";
   if (game.connectionError) return outageOf(game);
   if (!game.isMember && !isBigScreen) return "syncing";
-  if (game.waitingFor.length) return game.view.height ? "paused" : "starting";
+  if (game.waitingFor.length && !game.view.height) return "starting";
+  // A table that has only just moved has no links yet.
+  const isConnecting = game.view.height === game.startHeight && hasJustMoved(game);
+  if (game.waitingFor.length && isConnecting) return "continuing";
+  if (isHeldUp(game)) return game.isCutOff ? "cutOff" : "paused";
   if (game.view.dice_text && !game.isSeated && !isBigScreen) return "severalDice";
   if (game.view.session < 0) return "empty";
   if (game.rolling) return "";

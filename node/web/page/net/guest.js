@@ -212,8 +212,8 @@ export async function submit(game, operations) {
   // Without a salt, a node could name a used sequence number and replay the proof of an equal tap.
   const envelope = signEnvelope(ACTION, encode([action.seq, operations]), randomSeed());
   actions.add(action);
-  const { results, answeredBy } = await sendAction(toBase64(envelope), action.server);
+  const { results, answeredBy } = await sendAction(toBase64(envelope), chain, action.server);
   Object.assign(action, { answeredBy });
   if (!Array.isArray(results)) actions.delete(action);
-  return { results, envelope };
+  return { results, envelope, seq: action.seq };
 }

@@ -1,7 +1,7 @@
 /** @file Keeps one live socket open to the best server, and passes on the states that it brings. */
 
 import { isOutside, isOwner, ownerToken } from "../lib/viewer.js";
-import { isReachable, lookForBetterServer } from "./probes.js";
+import { isOutdated, isReachable, leaveIfStranded, noteShown, returnToOriginal } from "./probes.js";
 import { backoff, retryDelay } from "./retry.js";
 import {
   acceptState,
@@ -19,7 +19,8 @@ import { claimSeat, isTabActive } from "./tabs.js";
 const FIRST_STATE_TIMEOUT_MS = 5_000;
 const HALL_CONNECT_TIMEOUT_MS = 30_000; // For the handshake, and again for the hello.
 const WAKE_TIMEOUT_MS = 2_500; // After a phone has slept, a dead connection can look open.
-const SERVER_CHECK_MS = 3_000; // After a failover, the interval between looks for a better server.
+const SERVER_CHECK_MS = 3_000; // The interval between looks for a better server.
+const SILENCE_MS = 12_000; // A crowd's socket gets a message this often, but times out much later.
 
 /** Stands in for the original server's state. The table screen needs no other field. */
 const BARE_TABLE = /** @type {App} */ ({ stage: "table" });
@@ -58,6 +59,7 @@ class Connection {
   socket;
   /** True once the socket has brought all that the current screen needs. */
   hasState = false;
+  heardAt = Infinity; // In `performance.now()` time.
   /** @type {(socket: ?LiveSocket) => void} */
   #resolveReady = () => {};
   /** @type {Promise<?LiveSocket>} */
@@ -102,12 +104,14 @@ class Connection {
 
   /** @param {LiveSocket} socket @param {PageState} received */
   #onTable(socket, received) {
+    if (isOutdated(received)) throw new Error("");
     const state = acceptState(received);
     if (!hasFailedOver()) isHall = state.view.hall;
     if (!lastApp) showApp(BARE_TABLE); // The game goes on without the host.
     tableListener?.onState(state);
     if (socket.hasTable) {
       lastTable = state;
+      noteShown(state);
       this.#becomeReady(socket);
     } else socket.closeAfter(FIRST_STATE_TIMEOUT_MS); // The listener has chosen the guest's key.
   }
@@ -120,6 +124,7 @@ class Connection {
 
   /** @param {LiveSocket} socket */
   #onAlive(socket) {
+    this.heardAt = performance.now();
     // A server whose node is down sends only heartbeats, which must not prevent a failover.
     if (this.hasState || !mayFailOver()) socket.closeAfter(socket.idleTimeoutMs);
     disconnectIfIdle();
@@ -141,7 +146,9 @@ const mayBeHall = () => isHall || (!lastApp && !isOwner && isDirect && !hasFallb
  * @param {number} failures How often all servers have failed since the last state.
  */
 function connectTimeoutMs(failures) {
-  if (mayBeHall() && (failures || !mayFailOver())) return HALL_CONNECT_TIMEOUT_MS;
+  const hasJustAnswered = server.isChosen && lastTable?.server !== server;
+  if (mayBeHall() && (failures || hasJustAnswered || !mayFailOver()))
+    return HALL_CONNECT_TIMEOUT_MS;
   return FIRST_STATE_TIMEOUT_MS * (mayFailOver() ? 1 : backoff(failures));
 }
 
@@ -153,6 +160,13 @@ function isIdle() {
 
 function disconnectIfIdle() {
   if (isIdle()) connection.socket?.close();
+}
+
+function lookForBetterServer() {
+  if (!lastTable || isIdle()) return;
+  returnToOriginal();
+  if (connection.hasState)
+    leaveIfStranded(() => performance.now() > connection.heardAt + SILENCE_MS);
 }
 
 function wake() {
@@ -222,9 +236,7 @@ export async function followApp(listener) {
   );
   addEventListener("pageshow", (event) => event.persisted && wake());
   addEventListener("online", wake);
-  setInterval(() => {
-    if (lastTable && hasFailedOver() && !isIdle()) lookForBetterServer(lastTable);
-  }, SERVER_CHECK_MS);
+  setInterval(lookForBetterServer, SERVER_CHECK_MS);
   for (let failures = 0; ; ) {
     while (isIdle()) await pause();
     const [attempt, source] = [connection, server];
@@ -269,6 +281,9 @@ export function viewAs(key) {
   guestKey = key;
   if (connection.socket) sendHello(connection.socket);
 }
+
+/** Return the id of the table that the page shows. */
+export const shownChain = () => lastTable?.chain;
 
 /** Resolve to the socket once it has brought a state, or to null if that attempt fails. */
 export const readySocket = () => connection.ready;

@@ -1,7 +1,7 @@
 /** @file The requests on the live socket, and which of them are repeated after a failure. */
 
 import { t } from "../texts/catalog.js";
-import { readySocket, stayConnected } from "./live.js";
+import { readySocket, shownChain, stayConnected } from "./live.js";
 import { GUEST_TIMEOUT_MS, retryDelay } from "./retry.js";
 import { inviteFor, isAbandoned } from "./servers.js";
 import { NO_ANSWER } from "./socket.js";
@@ -44,6 +44,7 @@ export const sendOperations = (operations) =>
 /**
  * @typedef {object} Action
  * @property {string} envelope
+ * @property {string} chain
  * @property {Server} source
  * @property {number} attempts
  * @property {boolean} isSent It waits for an answer on the open socket.
@@ -53,19 +54,21 @@ export const sendOperations = (operations) =>
 const actions = new Set();
 
 /**
- * Send a guest's action until a server answers it. The table applies an envelope at most once.
+ * Send a guest's action until a server answers it, or the page shows another table. The table
+ * applies an envelope at most once.
  *
  * @param {string} envelope In base64.
+ * @param {string} chain The id of the table for which it is signed.
  * @param {Server} source The `server` of the state from which the envelope was built. If that is
  *   a fallback, no other server gets the envelope: a forged state can make it one that never
  *   executes, which would block all later ones.
  * @returns {Promise<{results: Results, answeredBy: Server}>}
  */
-export const sendAction = (envelope, source) =>
+export const sendAction = (envelope, chain, source) =>
   stayConnected(
     () =>
       new Promise((resolve) => {
-        actions.add({ envelope, source, attempts: 0, isSent: false, resolve });
+        actions.add({ envelope, chain, source, attempts: 0, isSent: false, resolve });
         flushActions();
       }),
   );
@@ -75,7 +78,8 @@ async function flushActions() {
   for (let socket = null; actions.size && !socket; ) {
     socket = await readySocket();
     for (const action of actions)
-      if (isAbandoned(action.source)) finish(action, outcomeUnknown(), action.source);
+      if (isAbandoned(action.source) || action.chain !== shownChain())
+        finish(action, outcomeUnknown(), action.source);
       else if (socket && !action.isSent) attempt(action, socket);
   }
 }
@@ -84,7 +88,8 @@ async function flushActions() {
 async function attempt(action, socket) {
   const failures = action.attempts++;
   action.isSent = true;
-  const results = await socket.request("action", { envelope: action.envelope }, GUEST_TIMEOUT_MS);
+  const { envelope, chain } = action;
+  const results = await socket.request("action", { envelope, chain }, GUEST_TIMEOUT_MS);
   action.isSent = false;
   if (results === NO_ANSWER) return flushActions();
   if (TEMPORARY_ERRORS.includes(results.code ?? "")) return retryDelay(failures).then(flushActions);

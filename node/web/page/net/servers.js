@@ -32,8 +32,13 @@ export let server = { url: "", requests: new AbortController() };
 let guestServers = [];
 // `fallbacks` has [name, url] of the other members. With an add-on the url is an identity key,
 // and the list is saved, because the page can be reloaded while the host is offline.
-/** @type {{group?: string, fallbacks?: string[][]}} */
-let { group = "", fallbacks = [] } = JSON.parse(localStorage.getItem("fallbacks") ?? "null") ?? {};
+// `keys` are the `founding_keys` that the original server has listed.
+/** @type {{group?: string, fallbacks?: string[][], keys?: PageState["founding_keys"]}} */
+let {
+  group = "",
+  fallbacks = [],
+  keys = [],
+} = JSON.parse(localStorage.getItem("fallbacks") ?? "null") ?? {};
 /**
  * Its CSP allows requests to them: see node/web/guests/server.py.
  *
@@ -131,7 +136,12 @@ export const hasFailedOver = () => server.url !== "";
  *
  * @param {PageState} state
  */
-function updateFallbacks({ view, guest_address: guestAddress }) {
+function updateFallbacks({
+  view,
+  guest_address: guestAddress,
+  service,
+  founding_keys: listedKeys,
+}) {
   if (isOwner || hasFailedOver()) return;
   guestServers = view.guest_servers;
   const others = addOn
@@ -139,10 +149,14 @@ function updateFallbacks({ view, guest_address: guestAddress }) {
     : guestServers
         .filter(([, address]) => address !== guestAddress)
         .map(([name, address]) => [name, `http://${address}`]);
-  if (String(others) === String(fallbacks)) return;
-  fallbacks = others;
-  if (addOn) localStorage.setItem("fallbacks", JSON.stringify({ group, fallbacks }));
-  else loadFailoverFrame();
+  // A new table learns the addresses only as its links come up.
+  const isIncomplete = service !== "playing" && others.length < fallbacks.length;
+  const hasNewServers = !isIncomplete && String(others) !== String(fallbacks);
+  if (!hasNewServers && String(listedKeys) === String(keys)) return;
+  keys = listedKeys;
+  if (hasNewServers) fallbacks = others;
+  if (addOn) localStorage.setItem("fallbacks", JSON.stringify({ group, fallbacks, keys }));
+  else if (hasNewServers) loadFailoverFrame();
 }
 
 /** Replace the failover frame. The old one stays until the new one has loaded. */
@@ -172,19 +186,21 @@ async function loadFailoverFrame() {
  * Use the server at `url` from now on. That ends the previous server's socket and requests.
  *
  * @param {string} url
+ * @param {boolean} [isChosen] A probe has found that it can serve the page.
  */
-export function useServer(url) {
+export function useServer(url, isChosen = false) {
   if (url === server.url) return;
   server.requests.abort();
   if (hasFailedOver()) addOn?.linkTo(server.url).close();
-  server = { url, requests: new AbortController() };
+  server = { url, requests: new AbortController(), isChosen };
 }
 
-export const serverUrls = () => ["", ...fallbacks.map(([, url]) => url)];
+/** Return [name, url] of each fallback that is not in use. */
+export const otherFallbacks = () => fallbacks.filter(([, url]) => url !== server.url);
 
 /** Switch to the next server in turn. */
 export function tryNextServer() {
-  const urls = serverUrls();
+  const urls = ["", ...fallbacks.map(([, url]) => url)];
   useServer(urls[(urls.indexOf(server.url) + 1) % urls.length]);
 }
 
@@ -196,7 +212,7 @@ export function tryNextServer() {
 export const isAbandoned = (source) => source.url !== "" && source !== server;
 
 /**
- * Return a fallback's state with the names and addresses that the original server listed.
+ * Return a fallback's state with the names, keys and addresses that the original server listed.
  *
  * @param {PageState} state
  */
@@ -207,6 +223,7 @@ function withKnownServers(state) {
     host,
     guest_address: addOn ? "" : server.url.replace("http://", ""),
     guest_networks: {},
+    founding_keys: keys,
     view: { ...state.view, guest_servers: guestServers },
   };
 }

@@ -11,7 +11,7 @@ import { closeSheet, confirm, toast } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
 
 /** Return true if the guest has left this game. The page then takes a seat only after a tap. */
-export const hasLeft = () => sessionStorage.getItem("left") === game.chain;
+export const hasLeft = () => sessionStorage.getItem("left") === game.gameId;
 
 /** Return true if the viewer has a vote on admissions, removals, pauses and the end. */
 export function mayModerate() {
@@ -141,7 +141,7 @@ export async function leave() {
   if (!(await ask(leaveQuestion(), { guests: guestsWarning() }))) return;
   closeSheet();
   if (!isOwner) {
-    if (await submit([op.leave()])) sessionStorage.setItem("left", game.chain);
+    if (await submit([op.leave()])) sessionStorage.setItem("left", game.gameId);
     return;
   }
   toast(t("panels.leaving"));

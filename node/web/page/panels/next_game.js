@@ -31,7 +31,7 @@ const isConnectedMember = () =>
 /** Return true if the game has not ended, but the players may continue at a new table. */
 export const isStalled = () =>
   Boolean(isConnectedMember()) &&
-  !(game.view.ended || game.view.next_game.removed_by.length) &&
+  !(game.view.ended || game.isCutOff || game.view.next_game.removed_by.length) &&
   (game.waitingFor.length > 0 || game.view.next_game.is_possible);
 
 /**

@@ -74,7 +74,7 @@ export function genesisValidators(descriptor) {
   /** @type {[unknown, unknown, unknown, Decoded[][], number[]]} */
   const [, , , members, validators] = decode(descriptor);
   const table = digest("table", descriptor);
-  const [keys, names] = [1, 3].map((field) => validators.map((slot) => members[slot][field]));
+  const [keys, names] = [1, 3].map((field) => validators.map((index) => members[index][field]));
   return { table, epoch: 0, keys, names, seed: table };
 }
 

@@ -53,14 +53,18 @@ export function diceFromProof(proof, { serial, number, dice: { length }, game })
 }
 
 /**
- * Return a proof's epoch and each [dealer, secret]. A dealer is a validator index in that epoch.
- * An empty secret means that the dealer had none.
+ * Return a proof's table, its epoch and each [dealer, secret]. A dealer is a validator index in that
+ * epoch. An empty secret means that the dealer had none.
  *
  * @param {Bytes} proof
- * @returns {{epoch: number, secrets: [number, Bytes][]}}
+ * @returns {{chain: string, epoch: number, secrets: [number, Bytes][]}}
  */
 export function readProof(proof) {
-  /** @type {[unknown, number, unknown, unknown, Decoded[][]]} */
-  const [, epoch, , , dealings] = decode(proof);
-  return { epoch, secrets: dealings.map(([dealer, , , secret]) => [dealer, secret]) };
+  /** @type {[Bytes, number, unknown, unknown, Decoded[][]]} */
+  const [chain, epoch, , , dealings] = decode(proof);
+  return {
+    chain: toHex(chain),
+    epoch,
+    secrets: dealings.map(([dealer, , , secret]) => [dealer, secret]),
+  };
 }

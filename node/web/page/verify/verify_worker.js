@@ -14,6 +14,11 @@ import { fromHex, toHex } from "./proof.js";
 let epochs = [];
 let provenSeat = ""; // The slot and key that a proof has shown to belong together at that table.
 
+const [EPOCH_FIELD, HEIGHT_FIELD] = [2, 4]; // Of a header.
+
+/** @param {Decoded[]} proof */
+const provedHeader = ([finality]) => decode(decode(finality)[0]);
+
 /**
  * Return [the validators of its epoch if they are known, its fields] for a proof in hexadecimal.
  *
@@ -22,7 +27,7 @@ let provenSeat = ""; // The slot and key that a proof has shown to belong togeth
  */
 function open(text) {
   const proof = decode(fromHex(text));
-  return [epochs[decode(decode(proof[0])[0])[2]], proof];
+  return [epochs[provedHeader(proof)[EPOCH_FIELD]], proof];
 }
 
 /**
@@ -57,7 +62,8 @@ function check({ chain, descriptor, slot, identity }, claim, { epoch_steps: step
   if (!validators) return { needsSeatProof: true };
   if ("envelope" in claim) return { codes: readAction(validators, proof, { ...claim, slot }) };
   const house = validators.keys.length === 1 ? validators.names[0] : null;
-  return { rolls: readRolls(validators, proof, { slot, account: fromHex(claim.account) }), house };
+  const rolls = readRolls(validators, proof, { slot, account: fromHex(claim.account) });
+  return { rolls, house, height: provedHeader(proof)[HEIGHT_FIELD] };
 }
 
 self.onmessage = ({ data: [id, viewer, claim, seatProof] }) => {

@@ -11,7 +11,8 @@ import {
 import {
   checkedGame,
   checks,
-  resetRollValidity,
+  keepCarriedMarks,
+  retryUncheckedRolls,
   trackEarlyRoll,
   verifyRecentRolls,
 } from "../../game/checks.js";
@@ -27,6 +28,7 @@ import { hasLeft } from "../../panels/actions.js";
 import { t } from "../../texts/catalog.js";
 import { closeSheet, toast } from "../../ui/dialog.js";
 import { $, patch } from "../../ui/dom.js";
+import { includesBlock } from "../../verify/lineage.js";
 import { smallScreen, wideScreen } from "./felt.js";
 import { state } from "./state.js";
 
@@ -51,11 +53,21 @@ export function failoverNotice() {
   return isDirect ? `${notice} ${t("table.doNotReload")}` : notice;
 }
 
-/** Drop everything that belongs to the previous table. A page on a fallback cannot reload. */
-function forgetTable() {
-  dropOutbox();
-  forgetBets();
-  resetRollValidity();
+/**
+ * Drop what belongs to the previous table and was not carried to this one.
+ *
+ * @param {Game} before The last game model of that table.
+ */
+function leaveTable(before) {
+  const isCarried = includesBlock(game, { chain: before.chain, height: before.view.height });
+  dropOutbox(before);
+  keepCarriedMarks();
+  if (isCarried) forgetPendingHeights();
+  else forgetBets();
+  if (game.gameId === before.gameId) {
+    game.move = { at: performance.now(), hasDiscarded: !isCarried };
+    return;
+  }
   state.houseEdges.clear();
   connection.shouldSit = true;
   closeSheet();
@@ -98,11 +110,14 @@ function onState(next, onGuestUpdate) {
   if (hasGuestKey && !game && guest.usePlace(next)) return;
   const hasMoved = game && next.chain !== game.chain;
   // Another group at this address needs another key.
-  if (hasControls && (isOwner ? hasMoved : next.group !== guest.group)) return location.reload();
-  if (hasMoved) forgetTable();
+  if (hasGuestKey && next.group !== guest.group) return location.reload();
   const before = game;
   const view = hasControls ? next.view : { ...next.view, me: -1, join_requests: [] };
-  setGame({ ...checkedGame({ ...next, view }), isInOtherTab: connection.isInOtherTab });
+  const model = checkedGame({ ...next, view });
+  if (isOwner && hasControls && before && model.gameId !== before.gameId) return location.reload();
+  setGame({ ...model, isInOtherTab: connection.isInOtherTab });
+  if (hasMoved) leaveTable(before);
+  else game.move = before?.move;
   if (hasGuestKey) guest.useTable(game);
   connection.pageHost ||= game.host;
   game.shooterChange = hasMoved ? null : detectShooterChange(game, before);
@@ -116,7 +131,7 @@ function onState(next, onGuestUpdate) {
     if (hasFailedOver()) toast(failoverNotice());
   }
   // Proofs that were unavailable may be available after reconnecting, so retry those rolls.
-  if (before?.connectionError) resetRollValidity((isValid) => isValid !== null);
+  if (before?.connectionError) retryUncheckedRolls();
   game.rollValidity = checks.rollValidity;
   if (before && before.view.rolls !== view.rolls) startBettingRound();
   if (before?.isMember && game.boughtIn > before.boughtIn) noteRebuy();

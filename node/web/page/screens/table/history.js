@@ -31,6 +31,7 @@ const rolledBy = (name) =>
  */
 function checkText(game, roll, validity) {
   const net = signed(new Map(netsOf(roll)).get(game.view.me) ?? 0);
+  if (validity === null && game.hasUnknownDealers) return t("table.trust.unknown.title");
   if (validity === null) return t("table.notVerified", { name: ownerName(game.host) });
   if (validity === true)
     return game.view.me < 0 ? t("table.verifiedDice") : t("table.verified", { net });
@@ -71,6 +72,7 @@ const smallDice = (dice) => h("span.small-dice", drawDice(dice));
  * @property {[number, Bytes][]} secrets
  * @property {string} status The key of its message in the section table.fairness, or "".
  * @property {Bytes} [proof]
+ * @property {string} [chain]
  * @property {number} [epoch]
  */
 
@@ -125,7 +127,8 @@ export function fairnessSection(game, number) {
   const dice = roll?.dice ?? entry.dice;
   // The page knows only the current validators, so it cannot name those of an earlier epoch.
   const { epoch, names } = game.validatorSet;
-  const isCurrentEpoch = (entry.epoch ?? epoch) === epoch;
+  const isOfThisTable = !game.startHeight || entry.chain === game.chain;
+  const isCurrentEpoch = isOfThisTable && entry.epoch === epoch && !game.hasUnknownDealers;
   /** @param {number} dealer */
   const secretLabel = (dealer) => {
     const name = isCurrentEpoch && names[dealer];
@@ -147,18 +150,20 @@ export function fairnessSection(game, number) {
     entry.status = await checkListedRoll(game, entry, roll, { serial, number, game: gameName });
     refreshSheet();
   };
-  // A set never shrinks to one validator, but it may have grown since the roll.
+  // A table's set never shrinks to one validator, but it may have grown since the roll.
   const house =
-    names.length === 1
+    names.length === 1 && isOfThisTable
       ? names[0]
       : /** @type {{house?: string}} */ (game.rollValidity?.get(rollKey(roll)))?.house;
   const isSolo = house !== undefined || entry.secrets.length === 1;
   const source = !isSolo ? "shared" : house ? "house" : "formerHouse";
+  const isSourceKnown =
+    (isOfThisTable || isSolo || entry.secrets.length > 0) && !game.hasUnknownDealers;
   const message =
     entry.status && t(`table.fairness.${entry.status}`, { dice: formatList(dice ?? []) });
   return [
     h("h3", t("table.fairness.title")),
-    h("p", t(`table.fairness.${source}`, { name: ownerName(house ?? "") })),
+    isSourceKnown && h("p", t(`table.fairness.${source}`, { name: ownerName(house ?? "") })),
     dice &&
       h("div.secrets hbox", h("ul", entry.secrets.map(secretItem)), h("div.dice", drawDice(dice))),
     entry.proof && primaryButton([t("table.fairness.verify")], { onclick: verify }),

@@ -37,13 +37,13 @@ export function drawMatchBoard(match) {
  */
 function announceChanges({ hand, hands }, rows) {
   const [first, second] = rows;
-  const { chain, view, finale } = game;
+  const { gameId, view, finale } = game;
   const before = state.match.shown;
-  const isSameGame = before.chain === chain;
+  const isSameGame = before.gameId === gameId;
   const leader = hasLeader(rows) && second?.place !== 1 ? first.slot : -1;
   if (isSameGame && before.rolls === view.rolls && before.leader === leader) return;
   const isNewLeader = isSameGame && leader !== -1 && leader !== before.leader;
-  state.match.shown = { chain, rolls: view.rolls, hand, leader, isNewLeader };
+  state.match.shown = { gameId, rolls: view.rolls, hand, leader, isNewLeader };
   if (!isSameGame || !hasControls) return;
   if (hand !== before.hand) cue(hand === hands ? "lastHand" : "newHand");
   else if (isNewLeader) cue("newLeader");

@@ -1,5 +1,6 @@
 /** @file Draws the stickman's call, the dice and the puck, and plays the cues. */
 
+import { isHeldUp } from "../../game/model.js";
 import { handLength } from "../../game/rolls.js";
 import { countdownOf, statusOf, usesPlainWords } from "../../game/stickman.js";
 import { formatList, nodeText } from "../../lib/format.js";
@@ -27,7 +28,7 @@ import { state } from "./state.js";
 /** @typedef {ReturnType<typeof statusOf>} Status */
 /**
  * @typedef {object} Shown
- * @property {?string} chain Null before the first call.
+ * @property {?string} gameId Null before the first call.
  * @property {number} rolls
  * @property {number} landed
  * @property {boolean} isOut
@@ -82,9 +83,9 @@ function areDiceOut(game) {
  */
 export function drawStage(game) {
   const status = statusOf(game);
-  const before = stage.shown.chain === game.chain ? stage.shown : null;
+  const before = stage.shown.gameId === game.gameId ? stage.shown : null;
   stage.shown = {
-    chain: game.chain,
+    gameId: game.gameId,
     rolls: game.view.rolls,
     // The dice land before the roll is settled, if the node has reconstructed them.
     landed: game.earlyRoll?.number ?? game.view.rolls,
@@ -120,7 +121,7 @@ function turnOf(game) {
 function animateRoll(game, before) {
   const { shown, myThrow } = stage;
   const roll = game.earlyRoll ?? game.recentRolls.at(-1);
-  const isStuck = game.connectionError || game.waitingFor.length || game.isInOtherTab;
+  const isStuck = game.connectionError || isHeldUp(game) || game.isInOtherTab;
   if (shown.isOut && !isStuck) tumble(diceCount(game.game), game.rolling ? 0.5 : myThrow.aim);
   else if (!shown.isOut && shown.landed > before.landed && roll) {
     land(roll.dice);

@@ -41,9 +41,9 @@ export const state = {
     /**
      * What the big screen last showed. `leader` is a slot, or -1 if no one player leads.
      *
-     * @type {{chain: ?string, rolls: number, hand: number, leader: number, isNewLeader: boolean}}
+     * @type {{gameId: ?string, rolls: number, hand: number, leader: number, isNewLeader: boolean}}
      */
-    shown: { chain: null, rolls: 0, hand: 0, leader: -1, isNewLeader: false },
+    shown: { gameId: null, rolls: 0, hand: 0, leader: -1, isNewLeader: false },
     /** @type {number[]} The slots of the race, from top to bottom. */
     order: [],
   },
@@ -84,7 +84,7 @@ export const state = {
 
   stage: {
     /** @type {Shown} What the previous call of `drawStage` showed. Cues announce the changes. */
-    shown: { chain: null, rolls: 0, landed: 0, isOut: false, turn: "" },
+    shown: { gameId: null, rolls: 0, landed: 0, isOut: false, turn: "" },
     /** The viewer's last throw. `height` is that of its block, and 0 if the table has refused it. */
     myThrow: { chain: "", rolls: 0, aim: 0, height: 0 },
     hand: 0, // The length of the hand, as shown.

@@ -3,7 +3,7 @@
 import { betTitle } from "../../game/bets.js";
 import { betting } from "../../game/betting.js";
 import { checks } from "../../game/checks.js";
-import { clockText } from "../../game/stickman.js";
+import { clockText, dealersText } from "../../game/stickman.js";
 import { addOn } from "../../lib/add_on.js";
 import { formatNames, memberName, ownerName } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
@@ -41,7 +41,8 @@ export function render({ app, game }) {
       h("span", invite),
     ),
     // The online count is stale while the page is disconnected, and means nothing among bots.
-    (!(game.connectionError || game.isInOtherTab || app.practice) || game.verificationFailed) &&
+    (!(game.connectionError || game.isCutOff || game.isInOtherTab || app.practice) ||
+      game.verificationFailed) &&
       h(
         "button",
         { id: "trust", class: `trust hbox ${level}`, onclick: () => openSheet(trustSheet) },
@@ -74,6 +75,7 @@ function trustSheet() {
   return [
     t(`table.trust.${level}.title`, values),
     h("p", t(`table.trust.${level}.text`, values)),
+    game.startHeight > 0 && level !== "unknown" && h("p", dealersText(game)),
     guestSection,
     game.view.rolls ? fairnessSection(game, game.view.rolls) : h("p", t("table.fairness.noRolls")),
     receipt && [
@@ -90,13 +92,14 @@ function trustSheet() {
  * Return [key, values] for the trust badge: the table's fault tolerance, or a current problem.
  *
  * @param {Game} game
- * @returns {["failed" | "paused" | "house" | "unanimous" | "quorum", object]}
+ * @returns {["failed" | "unknown" | "paused" | "house" | "unanimous" | "quorum", object]}
  */
 function trustLevel(game) {
   const { names } = game.validatorSet;
   const count = names.length;
   const online = Math.max(0, count - game.view.offline.length);
   if (game.verificationFailed) return ["failed", {}];
+  if (game.hasUnknownDealers) return ["unknown", {}];
   if (game.waitingFor.length)
     return ["paused", { name: formatNames(game.waitingFor), online, count }];
   if (count === 1) return ["house", { name: memberName(names[0]), owner: ownerName(names[0]) }];

@@ -1,0 +1,172 @@
+"""A phone leaves a computer that cannot serve it, and follows the game to its next table."""
+
+from collections.abc import Awaitable, Callable
+from unittest.mock import patch
+
+import pytest
+import trio
+
+from netsim.model.virtual_sockets import host_at
+from netsim.runner.simulate import simulate
+from netsim.scenario.schema import parse_scenario
+from netsim.tiers.node.phone import STEADY_SECONDS, MovedError, Phone
+from netsim.tiers.node.run import NodeTierRun
+from node.control.requests import NextGame, Submit
+from node.game.operations import PlaceBet, Sit
+from node.replica.membership import SetLocked
+from transport.base import parse_address
+
+pytestmark = [pytest.mark.extended, pytest.mark.simulation]
+
+LIMIT_SECONDS = 20
+PASS_BET = PlaceBet(0, 1, 0, 10)
+SCENARIO = """
+name = "stranded"
+tier = "node"
+duration = "200s"
+nodes.count = {computers}
+table = {{ guests = {guests}, rules = {rules} }}
+workload = {{ think = "3s", reaction = "1s", buttons = [] }}
+"""
+
+
+class Evening:
+    """A table at which only the test acts. All phones have scanned the code of computer 0."""
+
+    def __init__(self, run: NodeTierRun) -> None:
+        self.run, self.computers = run, run.computers
+
+    @property
+    def phones(self) -> list[Phone]:
+        return [guest.phone for guest in self.run._guests if guest.phone]
+
+    def servers(self) -> list[int]:
+        """Return the computer of each phone that can play."""
+        playing = (each for each in self.phones if each.document.get("service") == "playing")
+        return [host_at(parse_address(phone.server).host) for phone in playing]
+
+    def have_all_left(self) -> bool:
+        return len(self.servers()) == len(self.phones) and 0 not in self.servers()
+
+    def is_ready(self) -> bool:
+        return len(self.servers()) == len(self.run._guests) and all(
+            phone.view["me"] >= 0 and len(phone.fallbacks) == len(self.computers) - 1
+            for phone in self.phones
+        )
+
+    def cut_peers(self) -> Callable[[], None]:
+        """Cut computer 0 off from the other computers. Return the function that undoes that."""
+        links = [pair for n in range(1, len(self.computers)) for pair in ((0, n), (n, 0))]
+        self.run._model.block(links)
+        return lambda: self.run.network.heal_links(links)
+
+    def halt(self) -> None:
+        assert self.computers[0].runtime is not None
+        self.computers[0].runtime._halt("a test")
+
+    def suspend(self) -> None:
+        """Make computer 0 leave the table as in a move, while its links stay up."""
+        assert self.computers[0].place is not None
+        self.computers[0].place._leave()
+
+    def close_lid(self, seconds: int = 100) -> None:
+        self.computers[0].process.suspend(seconds * 1_000_000)
+        self.run._take_offline(0, self.computers[0].process.blocked_until_us)
+
+    async def continue_without_host(self) -> None:
+        await trio.sleep(15)  # The question, and a click after 3 s.
+        for computer in self.computers[1:]:
+            await computer.call(NextGame())
+
+
+async def until(condition: Callable[[], object], seconds: float = LIMIT_SECONDS) -> None:
+    t0 = trio.current_time()  # DBG
+    with trio.fail_after(seconds):
+        while not condition():  # noqa: ASYNC110  # The time is simulated.
+            await trio.sleep(0.1)
+    print("took", condition.__name__, trio.current_time() - t0)  # DBG
+
+
+def play(
+    script: Callable[[Evening], Awaitable[None]], computers: int, phones: int = 1, *rules: str
+) -> None:
+    async def direct(run: NodeTierRun) -> None:
+        evening, run.party.is_playing = Evening(run), False
+        await until(evening.is_ready, 40)
+        await script(evening)
+
+    text = SCENARIO.format(computers=computers, guests=[0] * phones, rules=[*rules])
+    with patch.object(NodeTierRun, "_heal_and_check_liveness", direct):
+        simulate(parse_scenario(text), 1)[0].assert_ok()
+
+
+@pytest.mark.parametrize("fault", [Evening.cut_peers, Evening.halt, Evening.suspend])
+def test_phone_bets_through_a_fallback_in_time(fault: Callable[[Evening], object]) -> None:
+    async def script(evening: Evening) -> None:
+        (phone,) = evening.phones
+        fault(evening)
+        with trio.fail_after(LIMIT_SECONDS):
+            await until(lambda: phone.document["service"] == "cut_off")
+            await until(evening.have_all_left)
+            _, results = await phone.submit([Sit(0), PASS_BET])
+        assert not results[1]["refused"]
+
+    play(script, 4)
+
+
+@pytest.mark.parametrize("fault", [Evening.cut_peers, Evening.close_lid])
+def test_crowd_spreads_over_the_fallbacks_with_one_new_socket_each(
+    fault: Callable[[Evening], object], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def script(evening: Evening) -> None:
+        await trio.sleep(2)  # The sockets get a crowd's timeout of 25 s.
+        sockets = [phone.browser.sockets_ended + 1 for phone in evening.phones]
+        fault(evening)
+        await until(evening.have_all_left)
+        await trio.sleep(10)
+        assert len(set(evening.servers())) > 1
+        assert [phone.browser.sockets_ended for phone in evening.phones] == sockets
+
+    monkeypatch.setattr("node.web.api.live.LARGE_CROWD", 0)
+    play(script, 4, 5, "hall=1")
+
+
+def test_phone_returns_to_its_computer_only_once_that_plays_steadily() -> None:
+    async def script(evening: Evening) -> None:
+        heal, place = evening.cut_peers(), evening.computers[0].place
+        await until(evening.have_all_left)
+        heal()
+        await until(lambda: place and place.is_live)
+        await trio.sleep(STEADY_SECONDS - 1)
+        assert evening.have_all_left()
+        await until(lambda: evening.servers() == [0])
+
+    play(script, 4)
+
+
+def test_phone_follows_a_locked_game_and_never_shows_the_table_that_was_left() -> None:
+    async def script(evening: Evening) -> None:
+        (phone,) = evening.phones
+        await phone.submit([Sit(0), PASS_BET])
+        await evening.computers[0].call(Submit((SetLocked(1),)))
+        old, slot = phone.document["chain"], phone.view["me"]
+        phone.codes_used.clear()
+        evening.close_lid(25)
+        with trio.fail_after(LIMIT_SECONDS):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(evening.continue_without_host)
+                with pytest.raises(MovedError) as moved:
+                    await phone.submit([PASS_BET])
+            assert moved.value.is_dropped
+            assert [bet["stake"] for bet in phone.state["view"]["players"][slot]["bets"]] == [10]
+            assert not (await phone.submit([PASS_BET]))[1][0]["refused"]
+        assert (phone.view["me"], phone.view["locked"], phone.codes_used) == (slot, True, set())
+        sockets = phone.browser.sockets_ended
+        await trio.sleep(25)  # Its computer wakes up, and believes that it still has its links.
+        assert phone.browser.sockets_ended == sockets
+        for computer in evening.computers[1:]:
+            computer.crash()
+        with pytest.raises(trio.TooSlowError):
+            await until(lambda: phone.document.get("chain") == old)
+
+    play(script, 3)
