@@ -24,6 +24,7 @@ from consensus.crypto.signing import key_id, verify
 from consensus.encoding import decode_as, encode
 from node.game.receipts import ReceiptCode
 from node.proofs.audit import audit_data_dir
+from node.proofs.lineage import Lineage
 from node.proofs.prover import Prover
 from node.proofs.verifier import MAGIC, Bundle, check_bundle
 from node.replica.membership import EPOCH_MS_MIN, SetVote
@@ -73,7 +74,7 @@ def measure(blocks: int) -> dict[str, object]:
     records = table.network.hosts[0].disk.records
     chain = chain_of_records(records)
     last = [result.height for result in table.results if result.rolls][-1]
-    new_prover = partial(Prover, table.table, table.context, chain)
+    new_prover = partial(Prover, Lineage(table.table, chain, table.verify))
     bets = [bet for bet in new_prover().list_bets() if bet.id.height < last]
     bet = bets[-1]
     prove_s, data = timed(lambda: new_prover().prove_bet(bet.id))

@@ -110,8 +110,13 @@ def trust_next(trusted: TrustedEpoch, seal: bytes, keys: Sequence[bytes]) -> Tru
     return TrustedEpoch(trusted.chain_id, trusted.epoch + 1, validators, header.height, seal_hash)
 
 
-def check_final(trusted: TrustedEpoch, proof: FinalHeader, verify: Verify) -> Header | str:
-    """Return the header in `proof` if its epoch finalized it, otherwise an error message."""
+def check_final(
+    trusted: TrustedEpoch, proof: FinalHeader, verify: Verify, adopted: bytes = b""
+) -> Header | str:
+    """Return the header in `proof` if its epoch finalized it, otherwise an error message.
+
+    `adopted` is the hash of a block that the caller accepts as final if it is only notarized.
+    """
     target: Header | None = None
     last: Header | None = None
     last_hash = trusted.hash
@@ -130,9 +135,8 @@ def check_final(trusted: TrustedEpoch, proof: FinalHeader, verify: Verify) -> He
     if target.flags == BlockFlag.TAIL:
         return f"block {target.height} is a tail block, which is not part of the chain"
     verifier = trusted.vote_verifier(verify)
-    if problem := check_certificate(
-        verifier, proof.certificate, (VoteKind.FINALIZE,), last.view, last_hash
-    ):
+    kinds = (VoteKind.NOTARIZE, VoteKind.FINALIZE) if last_hash == adopted else (VoteKind.FINALIZE,)
+    if problem := check_certificate(verifier, proof.certificate, kinds, last.view, last_hash):
         return f"block {target.height} is not final: {problem}"
     return target
 

@@ -457,7 +457,7 @@ def _describe_group(tables: Sequence[StoredGame], node: Node) -> HomeGroup:
             id=table.chain_id.hex(),
             name=table.name,
             date_ms=table.time_ms,
-            players=len(rows) or (len(table.table.descriptor.members) if table.table else 0),
+            players=len(rows) or (len(table.table.first_members()) if table.table else 0),
             winners=won_by.get(table.game, ()),
             has_no_winner=bool(is_over) and table.game[1] in void,
             net=sum(row.net for row in rows if is_me(row)),

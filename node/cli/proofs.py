@@ -6,14 +6,14 @@ Exit codes: 0 proved, 1 refuted, 2 inconclusive, 64 usage error.
 import json
 import re
 import sys
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 import click
 import msgspec
-from msgspec.structs import replace
 
 from consensus.encoding import DecodeError
 from node.cli.options import WholeNumber, data_option, select_table, session_option, table_option
@@ -25,14 +25,15 @@ from node.proofs.audit import (
     AuditResult,
     audit_data_dir,
     audit_file,
-    chain_context_of,
-    chain_of_store,
+    open_lineage,
 )
 from node.proofs.bet_outcome import BetId
+from node.proofs.lineage import ProvedMove
 from node.proofs.prover import Prover
 from node.proofs.receipt import operation_text, outcome_text, when_text
-from node.proofs.replay import MissingError, RefutedError, StoredChain
+from node.proofs.replay import MissingError, RefutedError
 from node.proofs.verifier import ProvedBet, VerifiedBundle
+from node.replica.genesis import Descriptor
 from node.replica.membership import (
     Admit,
     EndGame,
@@ -45,8 +46,8 @@ from node.replica.membership import (
 from node.results.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.files import atomic_file
-from node.storage.store import FinalBlock
-from node.storage.table_file import Table, load_table, rules_of
+from node.storage.table_file import load_table, rules_of
+from node.texts import join_names
 from node.views.wording import plural
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
@@ -88,7 +89,8 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
 
     Needs no network. The only thing to trust is the table id, so compare the one printed with your
     own. Use `-` to read a proof from standard input. For a data directory (by default your own),
-    every block of its current table, or of the one given with --table, is re-executed.
+    every block of its current table, or of the one given with --table, is re-executed, and so
+    are the tables from which that game has moved.
     The last line says what this cannot show, such as that a sole computer's dice were fair.
 
     Exit code: 0 proved, 1 refuted, 2 inconclusive.
@@ -99,7 +101,9 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
         if path is None and table_id is None:
             data_dir.require_current()
         if target != STANDARD_INPUT and target.is_dir():
-            result = _audit_to_dict(audit_data_dir(target, table_id, _with_progress))
+            with ProgressLine() as line:
+                audit = audit_data_dir(target, table_id, partial(line.count, units="blocks"))
+            result = _audit_to_dict(audit)
         else:
             result = _proof_to_dict(audit_file(target, table_id))
         own_ids = [chain_id.hex() for chain_id in data_dir.table_ids()]
@@ -176,8 +180,13 @@ def prove(
     def build() -> bytes:
         table_dir = select_table(data_dir, table_id)
         table = load_table(table_dir.table)
-        with open_store(table_dir) as store, _with_progress(chain_of_store(store)) as chain:
-            prover, rules = Prover(table, chain_context_of(table), chain), rules_of(table)
+        with (
+            open_store(table_dir) as store,
+            open_lineage(table_dir, table, store) as lineage,
+            ProgressLine() as line,
+        ):
+            lineage.on_progress = partial(line.count, units="blocks")
+            prover, rules = Prover(lineage), rules_of(table)
             if list_only:
                 lines = (
                     f"{placed.id.text}\t{placed.player}\t"
@@ -217,18 +226,6 @@ def prove(
     return EXIT_PROVED
 
 
-@contextmanager
-def _with_progress(chain: StoredChain) -> Iterator[StoredChain]:
-    """Yield `chain`, wrapped to show which block is being read."""
-    with ProgressLine() as line:
-
-        def final(height: int) -> FinalBlock | None:
-            line.count(height, chain.newest, "blocks")
-            return chain.final(height)
-
-        yield replace(chain, final=final)
-
-
 def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, Any]]:
     """Run `check` and return the exit code with its result, or with the reason it failed."""
     try:
@@ -242,17 +239,35 @@ def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, A
     return EXIT_INCONCLUSIVE, {"verdict": "inconclusive", "reason": printable_line(reason)}
 
 
-def _limits_to_dict(table: Table, sole_rolls: int) -> dict[str, object]:
+def _limits_to_dict(proved: AuditResult | VerifiedBundle) -> dict[str, object]:
     """Return the caveat for a proof: whether one player could have rigged the dice, and how often.
 
     A table's only validator generates the dice alone, and so could choose them. In the result,
-    `house` is that validator's name, or "" if the table started with several. `house_rolls` is the
-    number of rolls that it generated alone. Only the start matters, because a table that has had
-    two validators never drops to one.
+    `houses` has each validator with which a table began alone, and the number of rolls that it
+    generated alone. Only the start matters, because a table that has had two validators never drops
+    to one.
     """
-    first, *others = table.descriptor.validators
-    house = "" if others else table.descriptor.members[first].nickname
-    return {"house": house, "house_rolls": sole_rolls}
+    tables = {move.checkpoint.chain_id: move.checkpoint.proof.descriptor for move in proved.moves}
+    tables[proved.table.chain_id] = proved.table.descriptor
+    houses = Counter[str]()
+    for chain_id, descriptor in tables.items():
+        first, *others = _validator_names(descriptor)
+        if not others:
+            houses[first] += proved.sole_rolls.get(chain_id, 0)
+    return {"houses": houses, "house": join_names([*houses]), "house_rolls": houses.total()}
+
+
+def _validator_names(descriptor: Descriptor) -> list[str]:
+    return sorted(descriptor.members[index].nickname for index in descriptor.validators)
+
+
+def _move_to_dict(move: ProvedMove) -> dict[str, object]:
+    return {
+        "height": move.state.height,
+        "from_table_id": move.checkpoint.chain_id.hex(),
+        "from_validators": move.descriptor.origins[-1].validators,
+        "validators": _validator_names(move.descriptor),
+    }
 
 
 def _audit_to_dict(audit: AuditResult) -> dict[str, object]:
@@ -264,7 +279,13 @@ def _audit_to_dict(audit: AuditResult) -> dict[str, object]:
         "actions": audit.actions,
         "rolls": audit.rolls,
         "payouts": audit.payouts,
-        **_limits_to_dict(audit.table, audit.sole_rolls),
+        **_limits_to_dict(audit),
+        "dealers": [{"names": names, "rolls": rolls} for names, rolls in audit.dealers.items()],
+        "moves": [
+            _move_to_dict(move) | {"dropped_blocks": audit.dropped.get(move.state.height)}
+            for move in audit.moves
+        ],
+        "skipped": audit.skipped,
         "chips": audit.chips,
         "ended": audit.has_ended,
         "signatures": audit.signatures,
@@ -277,7 +298,8 @@ def _proof_to_dict(proof: VerifiedBundle) -> dict[str, object]:
         "table": proof.table.descriptor.name,
         "table_id": proof.table.chain_id.hex(),
         "epochs": proof.epochs,
-        **_limits_to_dict(proof.table, proof.sole_rolls),
+        **_limits_to_dict(proof),
+        "moves": [*map(_move_to_dict, proof.moves)],
         "rolls": [
             {
                 "number": roll.result.number,
@@ -329,16 +351,27 @@ def _result_text(result: dict[str, Any]) -> str:
         lines.append(
             "warning this is not your table: anyone can create a table with any player names"
         )
+    lines += (line for move in result["moves"] for line in _move_lines(move))
     if "blocks" in result:
+        finality = "; all are final" + " or were carried on" * bool(result["moves"])
         lines += [
-            f"blocks  {result['blocks']:,} re-executed, in {plural(result['epochs'], 'epoch')}; "
-            "all are final",
+            f"blocks  {result['blocks']:,} re-executed, in {plural(result['epochs'], 'epoch')}"
+            + ("" if result["skipped"] else finality),
             f"signed  {plural(result['signatures'], 'signature')}; "
             f"{plural(result['actions'], 'action')}",
             f"rolls   {plural(result['rolls'], 'roll')} and "
             f"{plural(result['payouts'], 'payout')} recomputed",
             f"chips   {result['chips']:,} after every block, equal to the number issued",
         ]
+        lines += (
+            f"skipped blocks {first:,} to {last:,}, some of which are not readable here; "
+            "only the signatures of the next move vouch for them"
+            for first, last in result["skipped"]
+        )
+        lines += (
+            f"dice    {plural(made['rolls'], 'roll')} made by {_computers(made['names'])}"
+            for made in result["dealers"]
+        )
         for conviction in result["convictions"]:
             proof = f"proven in block {conviction['height']:,}"
             lines.append(f"offence {conviction['name']} {conviction['offence']}; {proof}")
@@ -350,20 +383,34 @@ def _result_text(result: dict[str, Any]) -> str:
         lines.append(f"action  {result['operation']['text']}")
     elif result.get("ended"):
         lines.append("ended   the last block ended the game")
-    return "\n".join([*lines, f"limit   {_limit_text(result['house'], result['house_rolls'])}"])
+    limit = _limit_text(result["houses"])
+    if result["moves"]:
+        limit += "; nor that the others did not play on at an earlier table"
+    return "\n".join([*lines, f"limit   {limit}"])
 
 
-def _limit_text(house: str, rolls: int) -> str:
-    """Return the caveat that follows a successful verification: what it cannot prove.
+def _computers(names: Sequence[str]) -> str:
+    return f"the computer{'s' * (len(names) > 1)} of {join_names(names)}"
 
-    `house` is the name of the table's only validator at the start, or "" if it had several. `rolls`
-    is the number of rolls whose dice that validator generated alone, and so could have chosen.
-    """
-    if rolls:
+
+def _move_lines(move: dict[str, Any]) -> Iterator[str]:
+    yield (
+        f"moved   in block {move['height']:,} to {_computers(move['validators'])}, with the game "
+        f"as certified at the table of {join_names(move['from_validators'])} "
+        f"({move['from_table_id']})"
+    )
+    if dropped := move.get("dropped_blocks"):
+        yield f"warning that move has left out {plural(dropped, 'final block')} of that table"
+
+
+def _limit_text(houses: Mapping[str, int]) -> str:
+    """Return what a successful verification cannot prove, given `houses` of `_limits_to_dict`."""
+    if made := [f"{name}'s computer made {plural(n, 'roll')}" for name, n in houses.items() if n]:
         return (
-            f"this cannot show that the dice were fair: {house}'s computer made "
-            f"{plural(rolls, 'roll')} alone, and could have chosen the dice"
+            f"this cannot show that the dice were fair: {join_names(made)} alone, "
+            "and could have chosen the dice"
         )
+    house = join_names([*houses])
     founder = f", or that {house}, who began alone, did not invent the others" if house else ""
     return f"this cannot show that the voting computers did not collude{founder}"
 

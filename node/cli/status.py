@@ -120,7 +120,7 @@ def _status_to_dict(
     table_dir: TableDir, table: Table, live: dict[str, Any] | None
 ) -> dict[str, Any]:
     with open_store(table_dir) as store:
-        height = store.final_height()
+        height = max(store.final_height(), table.descriptor.start_height)
         root = state_root_at(store, height)
         members = load_address_book(table_dir.address_book, table).members
         me = next((name for key, name in members if key_id(PublicKey(key)) == store.owner), "")
@@ -160,8 +160,7 @@ def _member_text(member: Mapping[str, object]) -> str:
 
 
 def _status_text(status: dict[str, Any], table: Table) -> str:
-    members = status["members"]
-
+    members, root = status["members"], status["state_root"]
     active = [member for member in members if not member["removed"]]
     validators = sum(member["votes"] for member in members)
     tolerance = fault_tolerance_text(len(active), faults_tolerated(validators), validators)
@@ -169,8 +168,8 @@ def _status_text(status: dict[str, Any], table: Table) -> str:
     lines = [
         f"table   {status['table']} with {', '.join(map(_member_text, members))}",
         f"you     {status['me']}",
-        f"block   {status['height']}, state root {status['state_root']}",
-        f"rolls   {status['rolls']} settled",
+        f"block   {status['height']}" + f", state root {root}" * bool(root),
+        f"rolls   {status['rolls']} settled{' since the game has moved' * bool(table.start)}",
         f"chips   {chips}; open bets included",
         f"dice    {status['dice']}",
         f"rules   {describe_params(params_of(table), rules_of(table))}",

@@ -1,15 +1,16 @@
 """Verify a proof file or a node's whole data directory, trusting only the table id.
 
-To audit a data directory, its chain is re-executed from the first block (`node/proofs/replay.py`).
-The stored rolls, the snapshot and the node's own votes are then compared with the result. The
+To audit a data directory, its game is re-executed from the first block (`node/proofs/lineage.py`).
+The last table's stored rolls, snapshot and votes are then compared with the result. The
 store's internal checksums are checked last, because they only detect disk corruption and prove
 nothing to a third party.
 """
 
 import codecs
 import sys
+from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from contextlib import ExitStack, closing, contextmanager, nullcontext
 from pathlib import Path
 
 import msgspec
@@ -28,20 +29,20 @@ from consensus.light_client import TrustedEpoch
 from consensus.protocol.effects import SnapshotLogged
 from consensus.protocol.messages import VoteKind, VotePayload
 from node.errors import OperatorError
+from node.proofs.lineage import NO_BLOCKS, GameStep, Lineage, ProvedMove
 from node.proofs.replay import (
     MissingError,
     RefutedError,
     ReplayedBlock,
     StoredChain,
     finality_of,
-    replay,
 )
-from node.proofs.verifier import BUNDLE_BYTES_MAX, VerifiedBundle, check_bundle, read_table_params
-from node.replica.membership import genesis_members, offence_text
-from node.replica.state import ChainContext, encode_snapshot
-from node.storage.config import find_table_dir
+from node.proofs.verifier import BUNDLE_BYTES_MAX, VerifiedBundle, check_bundle
+from node.replica.membership import offence_text
+from node.replica.state import encode_snapshot
+from node.storage.config import TableDir, find_table_dir
 from node.storage.journal import open_for_reading
-from node.storage.store import FinalBlock, Store
+from node.storage.store import STORE_FILE, FinalBlock, Store
 from node.storage.table_file import Table, load_table
 
 STANDARD_INPUT = Path("-")
@@ -61,8 +62,13 @@ class Conviction(msgspec.Struct, frozen=True):
 class AuditResult(msgspec.Struct):
     """Result of a successful data directory audit: counts of everything that was verified.
 
-    `sole_rolls` counts the rolls made while the table had only one validator, which could therefore
-    have chosen the dice.
+    Attributes:
+        sole_rolls: By chain id, the rolls made while a table had only one validator, which could
+            therefore have chosen the dice.
+        dealers: The number of rolls that each set of validators has made, by their sorted names.
+        moves: The verified moves of the game, oldest first.
+        dropped: `Lineage.dropped`.
+        skipped: The first and last height of each part of the game that was not re-executed.
     """
 
     table: Table
@@ -70,7 +76,11 @@ class AuditResult(msgspec.Struct):
     epochs: int = 0
     actions: int = 0
     rolls: int = 0
-    sole_rolls: int = 0
+    sole_rolls: Counter[bytes] = msgspec.field(default_factory=Counter)
+    dealers: Counter[tuple[str, ...]] = msgspec.field(default_factory=Counter)
+    moves: tuple[ProvedMove, ...] = ()
+    dropped: dict[int, int] = {}
+    skipped: tuple[tuple[int, int], ...] = ()
     payouts: int = 0
     chips: int = 0
     has_ended: bool = False
@@ -110,16 +120,16 @@ def audit_file(path: Path, table_id: bytes | None) -> VerifiedBundle:
 def audit_data_dir(
     root: Path,
     table_id: bytes | None,
-    wrap_chain: Callable[[StoredChain], AbstractContextManager[StoredChain]] = nullcontext,
+    on_progress: Callable[[int, int], None] = lambda _height, _newest: None,
 ) -> AuditResult:
-    """Verify and re-execute every block in a node's data directory.
+    """Verify and re-execute every stored block of a table and of its game's earlier tables.
 
     This takes up to a millisecond per block.
 
     Args:
         root: A data directory, or one of its table directories.
         table_id: The chain id that the table must have, or None for the current table.
-        wrap_chain: Wraps the chain while it is read, for example to show a progress bar.
+        on_progress: Called with the height of each block, and the last height.
 
     Raises:
         RefutedError: A block, roll, vote or snapshot is invalid. The message identifies it.
@@ -136,22 +146,40 @@ def audit_data_dir(
                 f"the store belongs to table {store.chain_id.hex()}, which does not match the "
                 "table file"
             )
-        with wrap_chain(chain_of_store(store)) as chain:
-            result = _Audit(store, table, chain).run()
+        audit = _Audit(store, table)
+        with open_lineage(table_dir, table, store, audit.verify) as lineage:
+            lineage.on_progress = on_progress
+            result = audit.run(lineage)
         with _missing_on_error("the store"):
             store.check()
         return result
 
 
-def chain_context_of(table: Table, verify_signature: Verify = verify) -> ChainContext:
-    """Return the context needed to execute a table's chain.
+@contextmanager
+def open_lineage(
+    table_dir: TableDir, table: Table, store: Store, verify_signature: Verify = verify
+) -> Iterator[Lineage]:
+    """Open the earlier tables of a table's game, as far as they are stored next to it.
 
     Raises:
-        MissingError: This version cannot read the table parameters.
-        RefutedError: The table parameters are invalid.
+        RefutedError: A move is invalid.
+        MissingError: The files of a table are corrupt.
     """
-    params, _ = read_table_params(table.descriptor)
-    return ChainContext(table.chain_id, params, verify_signature)
+    with ExitStack() as stores:
+
+        def find(chain_id: bytes) -> tuple[Table, StoredChain] | None:
+            directory = table_dir.sibling(chain_id)
+            if not directory.table.exists():
+                return None
+            with _missing_on_error(f"the earlier table {chain_id.hex()}"):
+                earlier = load_table(directory.table)
+                _check_table_id(earlier, chain_id)
+                if not (directory.root / STORE_FILE).exists():
+                    return earlier, NO_BLOCKS
+                opened = stores.enter_context(closing(open_for_reading(directory.root)))
+            return earlier, chain_of_store(opened)
+
+        yield Lineage(table, chain_of_store(store), verify_signature, find)
 
 
 def chain_of_store(store: Store) -> StoredChain:
@@ -191,46 +219,57 @@ def _missing_on_error(item_name: str) -> Iterator[None]:
 class _Audit:
     """State of one data directory audit."""
 
-    def __init__(self, store: Store, table: Table, chain: StoredChain) -> None:
-        self._store, self._table, self._chain = store, table, chain
-        self._context = chain_context_of(table, self._verify)
+    def __init__(self, store: Store, table: Table) -> None:
+        self._store, self._table = store, table
         self._result = AuditResult(table)
         self._rolls: dict[tuple[int, int], tuple[int, bytes]] = {}
         self._epochs: dict[int, TrustedEpoch] = {}
 
-    def run(self) -> AuditResult:
-        descriptor = self._table.descriptor
-        members, validators = genesis_members(descriptor), descriptor.validators
+    def run(self, lineage: Lineage) -> AuditResult:
         with _missing_on_error("the snapshot"):
             snapshot = self._store.snapshot()
-        for block in replay(self._context, members, validators, self._chain):
-            self._check_block(block, snapshot)
-        if not self._result.blocks:
+        height = 0
+        for step in lineage.replay():
+            if step.before.height > height:
+                self._result.skipped += ((height + 1, step.before.height),)
+            height = step.state.height
+            self._count(step)
+            if isinstance(step, ReplayedBlock) and step.header.chain_id == self._table.chain_id:
+                self._check_block(step, snapshot)
+        if not height:
             raise MissingError("the chain has no blocks yet, so there is nothing to verify")
-        self._check_newest()
+        if height > self._table.descriptor.start_height:
+            self._check_newest(lineage.chain)
         self._compare_rolls()
         self._check_votes()
-        return replace(self._result, epochs=len(self._epochs), rolls=len(self._rolls))
+        return replace(self._result, moves=tuple(lineage.moves), dropped=lineage.dropped)
 
-    def _verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
+    def verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
         self._result.signatures += 1
         return verify(key, message, signature)
 
-    def _check_block(self, block: ReplayedBlock, snapshot: SnapshotLogged | None) -> None:
-        state, height, audit = block.state, block.header.height, self._result
-        audit.blocks += 1
+    def _count(self, step: GameStep) -> None:
+        state, before, audit = step.state, step.before.membership, self._result
         audit.chips, audit.has_ended = state.game.minted, state.membership.has_ended
-        self._epochs.setdefault(block.trusted.epoch, block.trusted)
-        audit.actions += len(block.body.actions)
-        for result, proof in zip(state.result.rolls, state.rolls, strict=True):
+        if isinstance(step, ReplayedBlock):
+            audit.blocks += 1
+            audit.epochs += step.before.height == step.trusted.height
+            audit.actions += len(step.body.actions)
+        for result in state.result.rolls:
+            dealers = sorted(before.members[slot].nickname for slot in before.validator_slots)
+            audit.rolls += 1
             audit.payouts += len(result.bets)
-            audit.sole_rolls += block.trusted.validators.n == 1
-            self._rolls[result.serial, result.number] = (height, proof.proof)
-        for old, new in zip(
-            block.before.membership.members, state.membership.members, strict=False
-        ):
+            audit.dealers[tuple(dealers)] += 1
+            audit.sole_rolls[step.before.beacon.context.chain_id] += len(dealers) == 1
+        for old, new in zip(before.members, state.membership.members, strict=False):
             if new.offence and not old.offence:
-                audit.convictions += (Conviction(height, new.nickname, offence_text(new)),)
+                audit.convictions += (Conviction(state.height, new.nickname, offence_text(new)),)
+
+    def _check_block(self, block: ReplayedBlock, snapshot: SnapshotLogged | None) -> None:
+        state, height = block.state, block.header.height
+        self._epochs.setdefault(block.trusted.epoch, block.trusted)
+        for roll in state.rolls:
+            self._rolls[roll.session, roll.number] = (height, roll.proof)
         if snapshot is None or snapshot.height != height:
             return
         if (snapshot.hash, snapshot.state) != (block.final.hash, encode_snapshot(state)):
@@ -238,14 +277,14 @@ class _Audit:
                 f"block {height}: the stored snapshot differs from the state after this block"
             )
 
-    def _check_newest(self) -> None:
+    def _check_newest(self, chain: StoredChain) -> None:
         """Check that the newest block has a finalization.
 
         Each block contains its parent's hash, so all earlier blocks are then final too. The
         certificates themselves were verified during re-execution.
         """
-        newest = self._chain.newest
-        if finality_of(self._chain, newest) is None:
+        newest = chain.newest
+        if finality_of(chain, newest) is None:
             raise MissingError(
                 f"no stored certificate shows that block {newest} is final; run the node "
                 "briefly and try again"
@@ -287,9 +326,7 @@ class _Audit:
                     f"{vote_label} has an unknown signer or does not match its signed payload"
                 )
             key = trusted.validators.keys[signer]
-            if not verify_envelope(
-                self._context.verify, key, Domain.VOTE, self._context.chain_id, envelope
-            ):
+            if not verify_envelope(self.verify, key, Domain.VOTE, self._table.chain_id, envelope):
                 raise RefutedError(f"{vote_label} has an invalid signature")
             kinds_by_view.setdefault((vote.epoch, vote.view), set()).add(vote.kind)
         for (epoch, view), kinds in kinds_by_view.items():

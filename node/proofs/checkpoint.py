@@ -18,8 +18,7 @@ from consensus.encoding import DecodeError, Record, decode_as, digest, encode
 from consensus.light_client import HeaderBytes, TrustedEpoch, check_certificate
 from consensus.protocol.messages import BlockFlag, CertificateBytes, Header, VoteKind, block_hash
 from node.game.params import decode_params
-from node.proofs.replay import MissingError, RefutedError
-from node.proofs.verifier import prove_epochs, read_table_params
+from node.proofs.replay import MissingError, RefutedError, prove_epochs, read_table_params
 from node.replica.carry import carry, settle_rolls
 from node.replica.epoch_change import EpochChange
 from node.replica.genesis import MEMBERS_MAX, ORIGINS_MAX, Descriptor, Origin, start_hash
@@ -84,6 +83,11 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     def id(self) -> bytes:
         """A hash that is equal for checkpoints of one block with the same rolls still pending."""
         return digest("checkpoint", encode((self.block, tuple(self.settled.closed))))
+
+    def is_after(self, header: bytes) -> bool:
+        """Return True if a block has a lower view. With a finalization, it is then an ancestor."""
+        block = decode_as(header, Header)
+        return (block.epoch, block.view) < (len(self.seals), self.view)
 
     def with_settlements(self, items: Iterable[bytes]) -> "Checkpoint":
         """Return the checkpoint with those of `items` added that settle a pending roll."""

@@ -16,26 +16,26 @@ from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import RollResult
 from node.game.rules import BetKey
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
+from node.proofs.lineage import GameStep, Lineage, ProvedMove
 from node.proofs.receipt import (
     ExecutedOperation,
     OperationPart,
     find_operation,
+    listed_members,
     named_slots,
     operations_of,
 )
-from node.proofs.replay import MissingError, ReplayedBlock, StoredChain, finality_of, replay
-from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, Bundle, RollPart, SessionPart
+from node.proofs.replay import MissingError, ReplayedBlock, finality_of
+from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, NO_BLOCK, Bundle, RollPart, SessionPart
 from node.replica.epoch_change import EpochChange, build_epoch_change, leaf_of, member_leaves
 from node.replica.execution import item_kind
-from node.replica.membership import genesis_members
 from node.replica.state import (
     RECEIPTS_PER_LEAF,
-    ChainContext,
+    ChainState,
     chain_leaf,
     receipt_leaves,
     state_roots,
 )
-from node.storage.table_file import Table
 
 
 class PlacedBet(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,23 +48,23 @@ class PlacedBet(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Prover:
-    """Re-executes a stored chain to build one encoded proof bundle or one list.
+    """Re-executes a stored game to build one encoded proof bundle or one list.
 
     As it goes, it keeps the proof of each epoch change, and each block that closed the betting for
     a roll that is not settled yet. Every method raises `RefutedError` if the chain is invalid, and
     `MissingError` if it is incomplete.
     """
 
-    def __init__(self, table: Table, context: ChainContext, chain: StoredChain) -> None:
-        self._table, self._context, self._chain = table, context, chain
-        self._genesis_members = genesis_members(table.descriptor)
+    def __init__(self, lineage: Lineage) -> None:
+        self._lineage, self._table, self._newest = lineage, lineage.table, lineage.newest
+        self._gap = range(0)  # The latest heights that the replay had to skip.
         self._closing_blocks: dict[int, ReplayedBlock] = {}  # By the beacon's roll number.
         self._epochs: list[EpochChange] = []
         self._blocks = self._replay()
 
     def list_operations(self) -> Iterator[tuple[ExecutedOperation, Mapping[int, str]]]:
         """Yield every accepted operation in order, with the members' names after its block."""
-        for block in self._blocks:
+        for block in (step for step in self._blocks if isinstance(step, ReplayedBlock)):
             names = block.state.membership.names()
             for done in operations_of(block.body, block.state.result):
                 if not done.receipt.code:
@@ -84,32 +84,33 @@ class Prover:
 
     def prove_bet(self, bet_id: BetId) -> bytes:
         """Prove how a bet ended. Raises `OperatorError` if it does not exist or has not ended."""
-        block, done = self._replay_until(bet_id)
-        part, placed = self._operation_part(block, done), accepted_bet(done, bet_id)
+        first, done = self._replay_until(bet_id)
+        part, placed = self._operation_part(first, done), accepted_bet(done, bet_id)
         tracker, slot = BetTracker(done.player, placed, bet_id), placed.session
         rolls = []
-        last_blocks = [block]  # The blocks whose layouts would show that the bet was taken down.
-        while not tracker.is_decided and tracker.find(ProvedSession.of(block.state, slot)):
-            if block.header.height == self._chain.newest:
+        step: GameStep = first
+        last_steps = [step]  # The steps whose layouts would show that the bet was taken down.
+        while not tracker.is_decided and tracker.find(ProvedSession.of(step.state, slot)):
+            if step.state.height == self._newest:
                 raise OperatorError(
                     f"bet {bet_id.text} is still on the layout in the newest block, "
-                    f"{self._chain.newest}; try again after a roll decides it"
+                    f"{self._newest}; try again after a roll decides it"
                 )
-            block = next(self._blocks)
-            last_blocks = [last_blocks[-1], block]
-            is_gone = tracker.find(ProvedSession.of(block.state, slot)) is None
-            for result in block.state.result.rolls:
+            step = next(self._blocks)
+            last_steps = [last_steps[-1], step]
+            is_gone = tracker.find(ProvedSession.of(step.state, slot)) is None
+            if is_gone and step.before.height in self._gap:
+                raise MissingError(f"the end of bet {bet_id.text} is unknown{self._gap_text()}")
+            for result in step.state.result.rolls:
                 if result.session == slot and (tracker.row_of(result) or is_gone):
-                    closed = ProvedSession.of(self._closing_block(block, slot).state, slot)
+                    closed = ProvedSession.of(self._closed_state(step, slot), slot)
                     tracker.apply_roll(
-                        ProvedRoll(height=block.header.height, result=result, proved=closed)
+                        ProvedRoll(height=step.state.height, result=result, proved=closed)
                     )
-                    rolls.append(self._roll_part(block, result))
-                    last_blocks = [block]
-        down = (
-            [] if tracker.is_decided else [self._session_part(last, slot) for last in last_blocks]
-        )
-        return self._encode(block, (part,), bet_id.part or 0, rolls, down)
+                    rolls.append(self._roll_part(step, result))
+                    last_steps = [step]
+        down = [] if tracker.is_decided else [self._session_part(last, slot) for last in last_steps]
+        return self._encode((first, step), (part,), bet_id.part or 0, rolls, down)
 
     def prove_roll(self, number: int, serial: int | None) -> bytes:
         """Prove roll `number` of a session. Raises `OperatorError` if it does not exist.
@@ -124,10 +125,11 @@ class Prover:
                     newest = block, self._roll_part(block, result)
         if newest is None:
             raise OperatorError(
-                f"there is no settled roll {number} in the blocks up to {self._chain.newest}"
+                f"there is no settled roll {number} in the blocks up to {self._newest}"
+                + self._gap_text()
             )
         block, part = newest
-        return self._encode(block, rolls=[part])
+        return self._encode((block, block), rolls=[part])
 
     def prove_operation(self, wanted: BetId) -> bytes:
         """Prove the result of an operation.
@@ -141,41 +143,62 @@ class Prover:
                 f"operation {wanted.index} of block {wanted.height} placed a bet: prove it "
                 "with --bet"
             )
-        return self._encode(block, (self._operation_part(block, done),))
+        return self._encode((block, block), (self._operation_part(block, done),))
 
-    def _replay(self) -> Iterator[ReplayedBlock]:
-        validators = self._table.descriptor.validators
-        for block in replay(self._context, self._genesis_members, validators, self._chain):
-            state, height = block.state, block.header.height
-            yield block
+    def _replay(self) -> Iterator[GameStep]:
+        height = 0
+        for step in self._lineage.replay():
+            state = step.state
+            self._gap, height = range(height + 1, state.height) or self._gap, state.height
+            yield step
+            if isinstance(step, ProvedMove):
+                self._closing_blocks = {}
+                continue
             self._closing_blocks = {
-                roll: self._closing_blocks.get(roll, block) for roll in state.closed
+                roll: self._closing_blocks.get(roll, step) for roll in state.closed
             }
-            if block.header.flags == BlockFlag.SEAL:
-                self._epochs.append(build_epoch_change(state.result, self._finality_proof(height)))
+            if step.header.flags == BlockFlag.SEAL and step.header.chain_id == self._table.chain_id:
+                self._epochs.append(build_epoch_change(state.result, self._finality_proof(step)))
+
+    def _gap_text(self) -> str:
+        """Return the end of an error message if earlier blocks are missing, or else ""."""
+        if not self._gap:
+            return ""
+        return (
+            f"; this computer lacks blocks between {self._gap[0]} and {self._gap[-1]}, "
+            "so ask a player whose computer has stayed"
+        )
 
     def _replay_until(self, wanted: BetId) -> tuple[ReplayedBlock, ExecutedOperation]:
         for block in self._blocks:
-            if block.header.height == wanted.height:
-                return block, find_operation(block.body, block.state.result, wanted.index)
+            if block.state.height != wanted.height:
+                continue
+            if isinstance(block, ProvedMove):
+                raise OperatorError(f"block {wanted.height} is a move, which has no operations")
+            return block, find_operation(block.body, block.state.result, wanted.index)
         raise OperatorError(
-            f"there is no block {wanted.height}; the newest is {self._chain.newest}"
+            f"there is no block {wanted.height}; the newest is {self._newest}{self._gap_text()}"
         )
 
     def _encode(
         self,
-        last: ReplayedBlock,
+        span: tuple[GameStep, GameStep],
         bet: tuple[OperationPart, ...] = (),
         part: int = 0,
-        rolls: Sequence[RollPart] = (),
+        rolls: Sequence[RollPart | tuple[int, int]] = (),
         down: Sequence[SessionPart] = (),
     ) -> bytes:
-        """Encode a `Bundle` whose newest block is `last`."""
-        table, epochs = self._table, last.trusted.epoch
-        changes = tuple(map(encode, self._epochs[:epochs]))
+        """Encode a `Bundle` whose oldest and newest steps are `span`."""
+        table, (first, last) = self._table, span
+        changes = tuple(encode(each) for each in self._epochs if each.height < last.state.height)
+        moves = [move for move in self._lineage.moves if move.state.height >= first.state.height]
         bundle = Bundle(
-            table.descriptor, table.accepts, changes, bet, part, tuple(rolls), tuple(down)
-        )
+            table.descriptor, table.accepts, changes, bet, part,
+            rolls=tuple(roll for roll in rolls if isinstance(roll, RollPart)), down=tuple(down),
+            moves=tuple(encode(move.checkpoint.proof) for move in moves),
+            moved_rolls=tuple(roll for roll in rolls if isinstance(roll, tuple)),
+        )  # fmt: skip
+        epochs = len(changes) + len(moves)
         data = MAGIC + encode(bundle)
         if len(data) > BUNDLE_BYTES_MAX:
             raise OperatorError(
@@ -191,10 +214,11 @@ class Prover:
         receipt_leaf = done.position // RECEIPTS_PER_LEAF
         for _, _, receipts in result.actions[: done.action]:
             receipt_leaf += -(-len(receipts) // RECEIPTS_PER_LEAF)
-        late_slots = range(len(self._genesis_members), len(block.state.membership.members))
+        listed = listed_members(self._table.descriptor)
+        late_slots = range(len(listed), len(block.state.membership.members))
         late = sorted({done.player, *named_slots(done.operation)}.intersection(late_slots))
         return OperationPart(
-            block=self._finality_proof(block.header.height),
+            block=self._finality_proof(block),
             player=done.player,
             position=done.position,
             action=leaf_of(body_leaves(block.body), 1 + len(block.body.system) + done.action),
@@ -202,8 +226,10 @@ class Prover:
             identity=(member_leaves(block.state, late),) if late else (),
         )
 
-    def _roll_part(self, block: ReplayedBlock, result: RollResult) -> RollPart:
-        """Return the proof of a roll that this block settled."""
+    def _roll_part(self, block: GameStep, result: RollResult) -> RollPart | tuple[int, int]:
+        """Return the proof of a block's roll, or the entry of a move's in `Bundle.moved_rolls`."""
+        if isinstance(block, ProvedMove):
+            return block.state.height, result.session
         closed = self._closing_block(block, result.session)
         state, beacon_roll = closed.state, _beacon_roll_of(block, result.session)
         settle_indices = [
@@ -216,7 +242,7 @@ class Prover:
             closed=self._session_part(closed, result.session),
             chain=chain_leaf(state.position, state.closed, state.game),
             dealings=leaf_of(beacon_leaves, len(beacon_leaves) - 1),
-            settle=self._finality_proof(block.header.height),
+            settle=self._finality_proof(block),
             item=leaf_of(body_leaves(block.body), 1 + settle_indices[0]),
             result=leaf_of(leaves, leaves.index(encode(result))),
         )
@@ -228,12 +254,18 @@ class Prover:
         """
         return self._closing_blocks[_beacon_roll_of(block, slot)]
 
-    def _session_part(self, block: ReplayedBlock, slot: int) -> SessionPart:
+    def _closed_state(self, step: GameStep, slot: int) -> ChainState:
+        """Return the state with the bets of the roll that `step` settled in a session."""
+        return (
+            step.before if isinstance(step, ProvedMove) else self._closing_block(step, slot).state
+        )
+
+    def _session_part(self, block: GameStep, slot: int) -> SessionPart:
         """Return the proof of the state of session `slot` after this block."""
         state = block.state
         sessions = state.game.leaves().sessions
         return SessionPart(
-            block=self._finality_proof(block.header.height),
+            block=NO_BLOCK if isinstance(block, ProvedMove) else self._finality_proof(block),
             roots=state_roots(
                 state.position, state.closed, state.game, state.membership, state.beacon
             ),
@@ -241,8 +273,9 @@ class Prover:
             seats=sessions[slot][1],
         )
 
-    def _finality_proof(self, height: int) -> FinalHeader:
-        proof = finality_of(self._chain, height)
+    def _finality_proof(self, block: ReplayedBlock) -> FinalHeader:
+        height = block.header.height
+        proof = finality_of(self._lineage.chain_of(block), height)
         if proof is None:
             raise MissingError(f"no stored certificate shows that block {height} is final")
         return proof

@@ -31,7 +31,7 @@ from node.game.rules import BetKey, GameRules
 from node.proofs.bet_outcome import BetId
 from node.proofs.replay import RefutedError
 from node.replica.epoch_change import Leaf, MemberLeaves
-from node.replica.genesis import Descriptor
+from node.replica.genesis import Descriptor, MemberKeys
 from node.replica.membership import (
     Admit,
     EndGame,
@@ -58,7 +58,7 @@ class OperationPart(Record, frozen=True):
         action: The signed action, as a leaf of the block body.
         receipt: The leaf under the receipts root that contains the receipt.
         identity: The member records of the player and of any member that the operation removes or
-            replaces. Genesis members are left out, because the table descriptor lists those.
+            replaces. Those of `listed_members` are left out.
     """
 
     block: FinalHeader
@@ -174,9 +174,14 @@ def named_slots(operation: AnyOperation) -> tuple[int, ...]:
             return ()
 
 
+def listed_members(descriptor: Descriptor) -> tuple[MemberKeys, ...]:
+    """Return the members whose slots a descriptor shows: the founders of a game's first table."""
+    return () if descriptor.continues else descriptor.members
+
+
 def names_in(descriptor: Descriptor, part: OperationPart) -> dict[int, str]:
-    """Return the names of the genesis members and of the members in a proof, by slot."""
-    names = {slot: member.nickname for slot, member in enumerate(descriptor.members)}
+    """Return the names of the `listed_members` and of the members in a proof, by slot."""
+    names = {slot: member.nickname for slot, member in enumerate(listed_members(descriptor))}
     for leaf in part.identity[0].leaves if part.identity else ():
         names[leaf.index] = decode_as(leaf.content, Member).nickname
     return names

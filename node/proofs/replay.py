@@ -4,10 +4,11 @@ Every signature is verified and every result is recomputed from the block bytes,
 gets the same result. `node/proofs/audit.py` and `node/proofs/prover.py` build on this module.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 
 import msgspec
 
+from consensus.crypto.signing import Verify
 from consensus.encoding import DecodeError, Digest, decode_as
 from consensus.light_client import (
     PATH_MAX,
@@ -30,11 +31,16 @@ from consensus.protocol.messages import (
     VoteKind,
 )
 from consensus.simplex.chain import genesis, parse_block
+from node.game.params import GameParams, decode_params
+from node.game.registry import load_games, validate_params
+from node.game.rules import GameRules
+from node.replica.epoch_change import EpochChange, verify_epoch_change
 from node.replica.execution import Execution
-from node.replica.membership import Member, Membership
+from node.replica.genesis import Descriptor
 from node.replica.mempool import Mempool
-from node.replica.state import ChainContext, ChainState, genesis_state, open_epoch
+from node.replica.state import ChainContext, ChainState, open_epoch
 from node.storage.store import FinalBlock, Store
+from node.storage.table_file import Table
 
 
 class RefutedError(Exception):
@@ -53,12 +59,14 @@ class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
         final: Returns the final block at a height, or None.
         block: Given a block's hash, returns a tuple that starts with its header and body, or None.
         seals: The certificate that finalized each epoch's last block, by epoch number.
+        carried: If another table continues from block `newest`, the proof that it is notarized.
     """
 
     newest: int
     final: Callable[[int], FinalBlock | None]
     block: Callable[[bytes], tuple[bytes, ...] | None]
     seals: Mapping[int, bytes]
+    carried: FinalHeader | None = None
 
     @classmethod
     def of(cls, store: Store, seals: Iterable[SealLogged]) -> "StoredChain":
@@ -81,12 +89,48 @@ class ReplayedBlock(msgspec.Struct, frozen=True, kw_only=True):
     state: ChainState
 
 
-def replay(
-    context: ChainContext,
-    members: tuple[Member, ...],
-    validators: tuple[int, ...],
-    chain: StoredChain,
-) -> Iterator[ReplayedBlock]:
+def read_table_params(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, GameRules]]:
+    """Decode the table parameters and the game rules from a descriptor.
+
+    Raises:
+        MissingError: This version cannot read them.
+        RefutedError: The parameters are invalid.
+    """
+    try:
+        params = decode_params(descriptor.params)
+    except DecodeError as error:
+        raise MissingError(f"the table parameters cannot be read: {error}") from None
+    rules = load_games(params.rules)
+    if isinstance(rules, str):
+        raise MissingError(f"the rules of the table cannot be read: {rules}")
+    if problem := validate_params(params, len(descriptor.members)):
+        raise RefutedError(f"the table: {problem}")
+    return params, rules
+
+
+def prove_epochs(table: Table, changes: Sequence[bytes], verify: Verify) -> list[TrustedEpoch]:
+    """Verify a table's founding data and each change of epoch, and return all epochs in order.
+
+    `changes` holds the encoded proofs of those changes.
+
+    Raises:
+        RefutedError: The table's descriptor, a founder's signature or a proof is invalid.
+        DecodeError: A proof is malformed.
+    """
+    if problem := table.validate():
+        raise RefutedError(f"the table: {problem}")
+    trusted = trust_genesis(table.chain_id, table.validators().keys, table.descriptor.start_height)
+    assert isinstance(trusted, TrustedEpoch), "a valid table has validators"
+    epochs = [trusted]
+    for encoded in changes:
+        next_epoch = verify_epoch_change(epochs[-1], decode_as(encoded, EpochChange), verify)
+        if isinstance(next_epoch, str):
+            raise RefutedError(next_epoch)
+        epochs.append(next_epoch[0])
+    return epochs
+
+
+def replay(context: ChainContext, state: ChainState, chain: StoredChain) -> Iterator[ReplayedBlock]:
     """Verify, execute and yield every block of a chain, starting with the first.
 
     This does not check that each block is final. For that, call `finality_of`, which finds a
@@ -94,26 +138,24 @@ def replay(
 
     Args:
         context: The chain id, the table parameters and the signature verification function.
-        members: The genesis members.
-        validators: The slots of the first epoch's validators.
+        state: The table's `start_state`.
         chain: The stored blocks.
 
     Raises:
         RefutedError: A block is invalid.
         MissingError: A block or the certificate of an epoch's last block is missing.
     """
-    membership = Membership.genesis(members, validators)
-    state = genesis_state(context, membership)
-    trusted = trust_genesis(context.chain_id, membership.validators(context.chain_id).keys)
+    keys = state.membership.validators(context.chain_id).keys
+    trusted = trust_genesis(context.chain_id, keys, state.height)
     if isinstance(trusted, str):
         raise RefutedError(trusted)
     mempool = Mempool(context.chain_id, context.verify)
-    mempool.prune(state.game.accounts, membership)
+    mempool.prune(state.game.accounts, state.membership)
     execution = Execution(
         context, genesis(context.chain_id).hash, state, mempool, lambda _state: ()
     )
     parent: tuple[BlockHash, Header | None] = (execution.base, None)
-    for height in range(1, chain.newest + 1):
+    for height in range(state.height + 1, chain.newest + 1):
         block = _replay_block(trusted, execution, parent, chain, height)
         yield block
         parent = (BlockHash(Digest(block.final.hash)), block.header)
@@ -212,6 +254,9 @@ def finality_of(chain: StoredChain, height: int) -> FinalHeader | None:
     last = target
     while not last.certificate:
         header = decode_as(last.header, Header)
+        if chain.carried is not None and header.height == chain.newest:
+            path += chain.carried.path
+            return FinalHeader(target.header, tuple(path), chain.carried.certificate)
         if header.flags == BlockFlag.SEAL:
             return _finality_of_seal(chain, target, path, last, header)
         child = chain.final(height + len(path) + 1)

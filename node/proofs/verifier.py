@@ -11,6 +11,8 @@ from the table's rules and the bets on the layout when betting closed.
 `node/proofs/bet_outcome.py` determines how a bet ended.
 """
 
+import heapq
+from collections import Counter
 from collections.abc import Mapping, Sequence
 from typing import Annotated
 
@@ -21,32 +23,40 @@ from consensus.beacon.state import RollsLeaf
 from consensus.crypto.merkle import merkle_root
 from consensus.crypto.signing import PublicKey, Verify
 from consensus.encoding import DecodeError, Record, Uint, decode_as
-from consensus.light_client import FinalHeader, TrustedEpoch, check_final, trust_genesis
+from consensus.light_client import FinalHeader, TrustedEpoch, check_final
 from consensus.protocol.messages import Header, block_hash
 from node.game.operations import bets_of
-from node.game.params import GameParams, decode_params
 from node.game.receipts import DONE, BetResult, RollResult
-from node.game.registry import load_games, validate_params
 from node.game.rules import BetKey, GameRules, derive_roll
 from node.game.session import GameSession, parse_session, seats_root_of
 from node.game.treasury import bet_result
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
-from node.proofs.receipt import OperationPart, ProvedReceipt, named_slots, names_in, read_receipt
-from node.proofs.replay import MissingError, RefutedError
-from node.replica.epoch_change import EpochChange, Leaf, verify_epoch_change
+from node.proofs.lineage import ProvedMove, verify_move
+from node.proofs.receipt import (
+    OperationPart,
+    ProvedReceipt,
+    listed_members,
+    named_slots,
+    names_in,
+    read_receipt,
+)
+from node.proofs.replay import MissingError, RefutedError, prove_epochs, read_table_params
+from node.replica.epoch_change import Leaf
 from node.replica.genesis import Descriptor
 from node.replica.membership import Member
 from node.replica.names import validate_name
 from node.replica.state import StateRoots, chain_digest, decode_chain_leaf
 from node.storage.table_file import Table
 
-MAGIC = b"bitcraps proof 4\n"
+MAGIC = b"bitcraps proof 5\n"
 BUNDLE_EXTRA_ITEMS = 1 << 21
 """The further items that a bundle or its roll's result may have. That allows 150,000 paid bets."""
 BUNDLE_BYTES_MAX = 8 << 20
 """Limit on the size of a proof. It has room for about 16,000 epochs of four validators."""
 ROLLS_MAX = 64
 """Limit on the rolls in one bundle. Most bets need one roll, and a come bet needs two."""
+NO_BLOCK = FinalHeader(b"", (), b"")
+"""The block of a `SessionPart` that shows the state after one of the bundle's moves."""
 
 
 class SessionPart(Record, frozen=True):
@@ -97,6 +107,9 @@ class Bundle(Record, frozen=True):
         down: Empty unless the bet was taken down. It then holds the session's state just before and
             just after the block of the takedown. The state before is omitted if the bet was placed,
             or last affected by a roll, in that same block.
+        moves: If parts are from before this table's first block, the encoded checkpoint of each
+            move since then, oldest first.
+        moved_rolls: Further rolls, which a move has settled, as its height and the session's slot.
     """
 
     descriptor: Descriptor
@@ -106,6 +119,8 @@ class Bundle(Record, frozen=True):
     part: Uint
     rolls: Annotated[tuple[RollPart, ...], msgspec.Meta(max_length=ROLLS_MAX)]
     down: Annotated[tuple[SessionPart, ...], msgspec.Meta(max_length=2)]
+    moves: tuple[bytes, ...] = ()
+    moved_rolls: Annotated[tuple[tuple[Uint, Uint], ...], msgspec.Meta(max_length=ROLLS_MAX)] = ()
 
 
 class ProvedBet(msgspec.Struct, frozen=True, kw_only=True):
@@ -144,9 +159,9 @@ class ProvedOperation(msgspec.Struct, frozen=True):
 class VerifiedBundle(msgspec.Struct, frozen=True, kw_only=True):
     """The facts that a valid proof bundle establishes, and the table they belong to.
 
-    `times_ms` maps the height of each block in the bundle to its block time. `sole_rolls` counts
-    the rolls made while the table had only one validator, which could therefore have chosen the
-    dice.
+    `times_ms` maps the height of each block in the bundle to its block time. `sole_rolls` counts,
+    by chain id, the rolls made while a table had only one validator, which could therefore have
+    chosen the dice.
     """
 
     table: Table
@@ -154,7 +169,8 @@ class VerifiedBundle(msgspec.Struct, frozen=True, kw_only=True):
     epochs: int
     times_ms: Mapping[int, int]
     rolls: tuple[ProvedRoll, ...]
-    sole_rolls: int
+    sole_rolls: Mapping[bytes, int]
+    moves: tuple[ProvedMove, ...]
     bet: ProvedBet | None
     operation: ProvedOperation | None
 
@@ -167,7 +183,7 @@ def check_bundle(data: bytes, verify: Verify) -> VerifiedBundle:
         MissingError: The data is truncated or not a bundle, or this version cannot evaluate it.
     """
     if not data.startswith(MAGIC):
-        raise MissingError("this is not a BitCraps proof, or its format version is not 4")
+        raise MissingError("this is not a BitCraps proof, or its format version is not 5")
     try:
         bundle = decode_as(data[len(MAGIC) :], Bundle, extra_items=BUNDLE_EXTRA_ITEMS)
     except DecodeError as error:
@@ -178,47 +194,6 @@ def check_bundle(data: bytes, verify: Verify) -> VerifiedBundle:
         raise RefutedError(f"a part of the proof is malformed: {error}") from None
 
 
-def read_table_params(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, GameRules]]:
-    """Decode the table parameters and the game rules from a descriptor.
-
-    Raises:
-        MissingError: This version cannot read them.
-        RefutedError: The parameters are invalid.
-    """
-    try:
-        params = decode_params(descriptor.params)
-    except DecodeError as error:
-        raise MissingError(f"the table parameters cannot be read: {error}") from None
-    rules = load_games(params.rules)
-    if isinstance(rules, str):
-        raise MissingError(f"the rules of the table cannot be read: {rules}")
-    if problem := validate_params(params, len(descriptor.members)):
-        raise RefutedError(f"the table: {problem}")
-    return params, rules
-
-
-def prove_epochs(table: Table, changes: Sequence[bytes], verify: Verify) -> list[TrustedEpoch]:
-    """Verify a table's founding data and each change of epoch, and return all epochs in order.
-
-    `changes` holds the encoded proofs of those changes.
-
-    Raises:
-        RefutedError: The table's descriptor, a founder's signature or a proof is invalid.
-        DecodeError: A proof is malformed.
-    """
-    if problem := table.validate():
-        raise RefutedError(f"the table: {problem}")
-    trusted = trust_genesis(table.chain_id, table.validators().keys, table.descriptor.start_height)
-    assert isinstance(trusted, TrustedEpoch), "a valid table has validators"
-    epochs = [trusted]
-    for encoded in changes:
-        next_epoch = verify_epoch_change(epochs[-1], decode_as(encoded, EpochChange), verify)
-        if isinstance(next_epoch, str):
-            raise RefutedError(next_epoch)
-        epochs.append(next_epoch[0])
-    return epochs
-
-
 class _BundleVerifier:
     """Verifies one bundle. Every method may raise `RefutedError` or `DecodeError`."""
 
@@ -227,13 +202,18 @@ class _BundleVerifier:
         self._verify = verify
         self._params, self._rules = read_table_params(bundle.descriptor)
         self._times_ms: dict[int, int] = {}
-        self._sole_rolls = 0
+        self._sole_rolls = Counter[bytes]()
+        self._epochs: dict[bytes, list[TrustedEpoch]] = {}  # By chain id.
+        self._moves: dict[bytes, ProvedMove] = {}  # By the id of the earlier table, newest first.
 
     def run(self) -> VerifiedBundle:
         bundle = self._bundle
         table = Table(bundle.descriptor, bundle.accepts, ((),) * len(bundle.descriptor.members))
-        self._epochs = prove_epochs(table, bundle.epochs, self._verify)
-        rolls = tuple(self._check_roll(part) for part in bundle.rolls)
+        self._epochs[table.chain_id] = prove_epochs(table, bundle.epochs, self._verify)
+        self._check_moves()
+        in_blocks = map(self._check_roll, bundle.rolls)
+        in_moves = (self._moved_roll(height, slot) for height, slot in bundle.moved_rolls)
+        rolls = tuple(heapq.merge(in_blocks, in_moves, key=lambda roll: roll.height))
         operation = self._check_operation(bundle.bet[0]) if bundle.bet else None
         bet = None
         # The proof of an accepted bet must show how it ended, so that it cannot be cut short.
@@ -251,7 +231,8 @@ class _BundleVerifier:
         return VerifiedBundle(
             table=table,
             rules=next(iter(self._rules.values())),
-            epochs=len(self._epochs),
+            epochs=sum(map(len, self._epochs.values())),
+            moves=tuple(reversed(self._moves.values())),
             times_ms=self._times_ms,
             rolls=rolls,
             sole_rolls=self._sole_rolls,
@@ -261,25 +242,54 @@ class _BundleVerifier:
 
     # Epochs and blocks.
 
+    def _check_moves(self) -> None:
+        descriptor = self._bundle.descriptor
+        for data in reversed(self._bundle.moves):
+            move = verify_move(descriptor, data, self._verify)
+            proof, descriptor = move.checkpoint.proof, move.checkpoint.proof.descriptor
+            table = Table(descriptor, proof.accepts, ((),) * len(descriptor.members))
+            self._moves[table.chain_id] = move
+            self._epochs[table.chain_id] = prove_epochs(table, proof.epochs, self._verify)
+            self._times_ms[move.state.height] = move.state.time_ms
+
     def _check_final(self, proof: FinalHeader) -> tuple[TrustedEpoch, Header]:
-        epoch = decode_as(proof.header, Header).epoch
-        if epoch >= len(self._epochs):
+        """Verify that a block is final at this table, or that a move has carried it on."""
+        claimed = decode_as(proof.header, Header)
+        epochs, epoch = self._epochs.get(claimed.chain_id), claimed.epoch
+        if epochs is None:
+            raise RefutedError(f"block {claimed.height} belongs to another table")
+        if epoch >= len(epochs):
             raise RefutedError(
                 f"the proof has a block of epoch {epoch}, whose validator set is not proved"
             )
-        header = check_final(self._epochs[epoch], proof, self._verify)
+        origin = b""
+        if (move := self._moves.get(claimed.chain_id)) is not None:
+            origin, certified = move.checkpoint.block, (proof.header, *proof.path)[-1]
+            if block_hash(certified) != origin and not move.checkpoint.is_after(certified):
+                raise RefutedError(f"block {claimed.height} was not carried to the next table")
+        header = check_final(epochs[epoch], proof, self._verify, origin)
         if isinstance(header, str):
             raise RefutedError(header)
         self._times_ms[header.height] = header.time_ms
-        return self._epochs[epoch], header
+        return epochs[epoch], header
 
     # Sessions and rolls.
 
     def _check_session(self, part: SessionPart) -> tuple[TrustedEpoch, ProvedSession]:
         """Verify a session's state after a block, and return it with the block's epoch."""
         trusted, header = self._check_final(part.block)
-        block_label, leaf = f"block {header.height}", part.session.content
-        if part.roots.root() != header.state_root:
+        return trusted, self._session_under(part, header.height, header.state_root)
+
+    def _check_layout(self, part: SessionPart) -> ProvedSession:
+        """Verify a session's state after a block or after a move."""
+        for move in self._moves.values() if part.block == NO_BLOCK else ():
+            if move.state.root == part.roots.root():
+                return self._session_under(part, move.state.height, move.state.root)
+        return self._check_session(part)[1]
+
+    def _session_under(self, part: SessionPart, height: int, state_root: bytes) -> ProvedSession:
+        block_label, leaf = f"block {height}", part.session.content
+        if part.roots.root() != state_root:
             raise RefutedError(f"the subtree roots do not match the state root of {block_label}")
         if not part.session.is_in_tree(part.roots.sessions):
             raise RefutedError(f"the session is not under the state root of {block_label}")
@@ -288,9 +298,17 @@ class _BundleVerifier:
             if merkle_root(part.seats) != seats_root_of(leaf):
                 raise RefutedError(f"the seats do not belong to the session in {block_label}")
             session = parse_session(self._rules, leaf, part.seats)
-        return trusted, ProvedSession(
-            height=header.height, slot=part.session.index, session=session
-        )
+        return ProvedSession(height=height, slot=part.session.index, session=session)
+
+    def _moved_roll(self, height: int, slot: int) -> ProvedRoll:
+        """Return a roll whose dice and payouts were computed when its move was verified."""
+        for chain_id, move in self._moves.items():
+            for result in move.state.result.rolls:
+                if (move.state.height, result.session) == (height, slot):
+                    self._sole_rolls[chain_id] += self._epochs[chain_id][-1].validators.n == 1
+                    closed = ProvedSession.of(move.before, slot)
+                    return ProvedRoll(height=height, result=result, proved=closed)
+        raise RefutedError(f"no move in block {height} has settled a roll in session slot {slot}")
 
     def _check_roll(self, part: RollPart) -> ProvedRoll:
         trusted, proved = self._check_session(part.closed)
@@ -310,7 +328,7 @@ class _BundleVerifier:
                 f"the session had ended in block {proved.height}, which closed its roll"
             )
         self._check_result(proved.slot, proved.session, seed, result)
-        self._sole_rolls += trusted.validators.n == 1
+        self._sole_rolls[trusted.chain_id] += trusted.validators.n == 1
         return ProvedRoll(height=settle.height, result=result, proved=proved)
 
     def _check_seed(self, part: RollPart, trusted: TrustedEpoch, settle: Header) -> bytes:
@@ -380,7 +398,7 @@ class _BundleVerifier:
         tracker = BetTracker(proved.player, placed, bet_id)
         for roll in rolls:
             tracker.apply_roll(roll)
-        tracker.check_end([self._check_session(proved)[1] for proved in self._bundle.down])
+        tracker.check_end([self._check_layout(proved) for proved in self._bundle.down])
         return ProvedBet(
             id=bet_id,
             player=operation.names[proved.player],
@@ -396,7 +414,7 @@ class _BundleVerifier:
         """Verify an operation, its receipt, and the records of the members that it involves."""
         _, header = self._check_final(part.block)
         descriptor = self._bundle.descriptor
-        identities = {slot: member.identity for slot, member in enumerate(descriptor.members)}
+        identities = dict(enumerate(member.identity for member in listed_members(descriptor)))
         slots: list[int] = []
         for proof in part.identity:
             if leaf_problem := proof.validate(header):

@@ -12,6 +12,7 @@ from consensus.beacon.state import BeaconState, SettledRoll
 from consensus.crypto.signing import key_id
 from consensus.encoding import DIGEST_BYTES, Digest
 from consensus.evidence import OffenceKind
+from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import BlockFlag
 from consensus.protocol.validators import faults_tolerated
 from node.game.params import decode_params
@@ -41,17 +42,27 @@ def settle_rolls(
         for item in items
         if isinstance(settled := beacon.settle(item), SettledRoll)
     }
-    closed, rolls = dict(state.closed), list[RollResult]()
+    closed, rolls, proofs = dict(state.closed), list[RollResult](), list[RollLogged]()
     game.begin_block(state.height + 1, state.time_ms, can_close=False)
     for number, (roll, _) in sorted(valid.items()):
-        rolls += [game.settle(session, roll.seed) for session in closed.pop(number)]
+        for session in closed.pop(number):
+            rolls.append(paid := game.settle(session, roll.seed))
+            proofs.append(
+                RollLogged(
+                    session=paid.serial,
+                    number=paid.number,
+                    height=state.height + 1,
+                    proof=roll.proof,
+                )
+            )
         for dealer in roll.faulty:
             membership.convict(membership.validator_slots[dealer], OffenceKind.FALSE_DEALING)
     game.end_block()
     result = BlockResult(state.height + 1, state.time_ms, (), tuple(rolls), ())
     state = replace(
-        state, game=game, beacon=beacon, membership=membership, closed=closed, result=result
-    )
+        state, game=game, beacon=beacon, membership=membership, closed=closed, result=result,
+        rolls=tuple(proofs),
+    )  # fmt: skip
     return state, {number: valid[number][1] for number in sorted(valid)}
 
 
@@ -92,4 +103,6 @@ def carry(state: ChainState, descriptor: Descriptor) -> ChainState | str:
     position = BlockPosition(state.height + 1, 0, state.time_ms, BlockFlag.PLAIN, blank)
     context = ChainContext(blank, params, state.beacon.context.verify)
     beacon = BeaconState.genesis(context.beacon_context(membership))
-    return assemble_state(position, {}, game, membership, beacon, result=state.result)
+    return assemble_state(
+        position, {}, game, membership, beacon, result=state.result, rolls=state.rolls
+    )

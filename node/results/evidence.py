@@ -30,8 +30,7 @@ from consensus.vss.dealing import DealHeader, HeldShares, verify_plaintext
 from consensus.vss.reveal import RevealPayload
 from node.game.receipts import RollResult
 from node.game.session import Phase
-from node.proofs.replay import MissingError, RefutedError
-from node.proofs.verifier import prove_epochs, read_table_params
+from node.proofs.replay import MissingError, RefutedError, prove_epochs, read_table_params
 from node.replica.carry import settle_rolls
 from node.replica.genesis import Descriptor
 from node.replica.state import (

@@ -6,17 +6,26 @@ the journal, as a starting node would, instead of trusting stored results.
 
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import lru_cache
 
 import msgspec
 from msgspec.structs import replace
 
-from consensus.encoding import DecodeError, decode_as
+from consensus.crypto.signing import verify
+from consensus.encoding import INT_MAX, DecodeError, decode_as
 from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import Header
+from consensus.simplex.chain import parse_block
 from node.errors import ErrorCode, OperatorError
 from node.game.rules import GameRules
+from node.proofs.lineage import carried_chain, verify_move
+from node.proofs.replay import RefutedError, StoredChain
+from node.replica.execution import Execution
+from node.replica.genesis import ORIGINS_MAX
 from node.replica.membership import member_to_dict
+from node.replica.mempool import Mempool
 from node.replica.replica import Replica
+from node.replica.state import ChainContext
 from node.results.summary import Result, result_at
 from node.runtime.runtime import replica_setup
 from node.runtime.saved_statistics import recompute_roll
@@ -94,10 +103,10 @@ def read_node_summary(table_dir: TableDir) -> NodeSummary:
     with open_store(table_dir) as store:
         replica, rules = _replica_of(table, store), rules_of(table)
         rolls = tuple(_settled_roll(record, rules) for record in store.rolls())
-        height = replica.final.height
+        first, height = table.descriptor.start_height + 1, replica.final.height
         roots = {
             earlier: state_root_at(store, earlier)
-            for earlier in range(max(1, height - RECENT_ROOTS), height)
+            for earlier in range(max(first, height - RECENT_ROOTS), height)
         }
     game = replica.final.game
     return NodeSummary(
@@ -190,23 +199,94 @@ def verification_command(roll: SettledRoll) -> str:
 
 
 def find_roll(table_dir: TableDir, number: int, session: int | None) -> SettledRoll:
-    """Return a settled roll by its number. `session` defaults to the session that rolled last.
+    """Return a settled roll of a table's game. `session` defaults to the session that rolled last.
 
     Raises:
         OperatorError: There is no such roll. The message names the latest roll.
     """
-    with open_store(table_dir) as store:
-        latest = store.newest_roll()
-        if latest is None:
-            raise OperatorError("no rolls have been settled yet", ErrorCode.NOT_FOUND)
-        record = store.roll(latest.session if session is None else session, number)
-    if record is None:
+    table, latest = load_table(table_dir.table), None
+    for record in _candidate_rolls(table_dir, table, number, session):
+        latest = latest or record
+        serial = latest.session if session is None else session
+        if (record.session, record.number) == (serial, number):
+            return _settled_roll(record, rules_of(table))
+    if latest is None and not table.descriptor.continues:
+        raise OperatorError("no rolls have been settled yet", ErrorCode.NOT_FOUND)
+    if latest is None or (session in {None, latest.session} and 0 < number < latest.number):
         raise OperatorError(
-            f"this session has no settled roll {number}; the latest is roll {latest.number} of "
-            f"session {latest.session}",
+            f"this computer has not stored roll {number}: ask a player whose computer was there",
             ErrorCode.NOT_FOUND,
         )
-    return _settled_roll(record, rules_of(load_table(table_dir.table)))
+    raise OperatorError(
+        f"this session has no settled roll {number}; the latest is roll {latest.number} of "
+        f"session {latest.session}",
+        ErrorCode.NOT_FOUND,
+    )
+
+
+def _candidate_rolls(
+    table_dir: TableDir, table: Table, number: int, session: int | None
+) -> Iterator[RollLogged]:
+    """Yield some rolls of a game, newest first, including the latest one and the wanted one."""
+    last_height = INT_MAX
+    while True:
+        if last_height:
+            with open_store(table_dir) as store:
+                newest = store.newest_roll(last_height)
+                if newest is not None and session is None:
+                    session = newest.session
+                found = None if session is None else store.roll(session, number)
+            yield from (roll for roll in (newest, found) if roll and roll.height <= last_height)
+        if not table.descriptor.continues:
+            return
+        rolls, last_height = _rolls_of_move(table_dir)
+        if rolls and session is None:
+            session = rolls[-1].session
+        yield from reversed(rolls)
+        origin = table.descriptor.origins[-1].chain_id
+        table_dir = table_dir.sibling(origin)
+        if not table_dir.table.exists():
+            return
+        if (table := load_table(table_dir.table)).chain_id != origin:
+            raise OperatorError(f"{table_dir.table} belongs to another table")
+
+
+@lru_cache(ORIGINS_MAX)  # Any phone can ask for a roll, and the state of a hall is large.
+def _rolls_of_move(table_dir: TableDir) -> tuple[tuple[RollLogged, ...], int]:
+    """Return the rolls that became final by the move to a table, which no store has.
+
+    Also return the height up to which the earlier table's stored rolls count, or 0.
+    """
+    table = load_table(table_dir.table)
+    try:
+        move = verify_move(table.descriptor, table.checkpoint, verify)
+    except RefutedError as error:
+        raise OperatorError(f"{table_dir.root} is damaged: {error}") from None
+    earlier = table_dir.sibling(move.checkpoint.chain_id)
+    if not (earlier.root / STORE_FILE).exists():
+        return move.state.rolls, 0
+    with open_store(earlier) as store:
+        chain, height = carried_chain(StoredChain.of(store, ()), move.checkpoint)
+        replica = _replica_of(load_table(earlier.table), store)
+        notarized = _rolls_after(replica, chain) if replica.final.height == height else ()
+        return (*notarized, *move.state.rolls), height
+
+
+def _rolls_after(replica: Replica, chain: StoredChain) -> Iterator[RollLogged]:
+    """Execute the blocks of `chain` above a replica's final block, and yield their rolls."""
+    context, state = (
+        ChainContext(replica.setup.chain_id, replica.setup.params, verify),
+        replica.final,
+    )
+    mempool = Mempool(context.chain_id, verify)
+    mempool.prune(state.game.accounts, state.membership)
+    execution = Execution(context, replica.engine.final.hash, state, mempool, lambda _state: ())
+    while (stored := chain.final(state.height + 1)) is not None and not state.is_sealed:
+        block = parse_block(stored.header, stored.body)
+        if block.hash != stored.hash or execution.execute(block.hash, block.header, block.body):
+            raise DecodeError(f"block {state.height + 1} is invalid")
+        state = execution.state_of(block.hash)
+        yield from state.rolls
 
 
 def common_height(summaries: Mapping[str, NodeSummary]) -> int:

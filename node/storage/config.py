@@ -74,6 +74,10 @@ class TableDir(msgspec.Struct, frozen=True):
         """The path of the settings for internet play, which are private. It may be missing."""
         return self.root / "internet.bin"
 
+    def sibling(self, chain_id: bytes) -> "TableDir":
+        """Return the directory of another table of the same node. It need not exist."""
+        return TableDir(self.root.absolute().with_name(chain_id.hex()))
+
     @property
     def superseded(self) -> Path:
         """The path of a file that exists once this node has left for a table that continues it."""

@@ -18,7 +18,7 @@ from typing import Generic, NamedTuple, NoReturn, TypeAlias, TypeVar
 
 from msgspec.structs import replace
 
-from consensus.encoding import decode_as, encode
+from consensus.encoding import INT_MAX, decode_as, encode
 from consensus.protocol.effects import (
     ActionLogged,
     BlockLogged,
@@ -351,15 +351,14 @@ class Store:
         with self._reading():
             return self._first(_ROLLS, "WHERE session = ? AND number = ?", (session, number))
 
-    def newest_roll(self) -> RollLogged | None:
-        """Return the most recently settled roll, or None if there is none.
+    def newest_roll(self, height: int = INT_MAX) -> RollLogged | None:
+        """Return the last roll that was settled up to `height`, or None if there is none.
 
         If one block settled several rolls, return that of the newest session.
         """
         with self._reading():
-            return self._first(
-                _ROLLS, "ORDER BY height DESC, session DESC, number DESC LIMIT 1", ()
-            )
+            where = "WHERE height <= ? ORDER BY height DESC, session DESC, number DESC LIMIT 1"
+            return self._first(_ROLLS, where, (height,))
 
     def rolls(self) -> Iterator[RollLogged]:
         """Yield all settled rolls, ordered by session and roll number.

@@ -287,6 +287,7 @@ AREAS = {
             "tests/node/proofs/test_receipt_proofs.py",
             "tests/node/proofs/test_operation_proofs.py",
             "tests/node/proofs/test_prover.py",
+            "tests/node/proofs/test_moves.py",
             "tests/node/proofs/test_proofs.py",
         ),
     ),

@@ -9,9 +9,11 @@ from typing import Any
 from consensus.protocol.effects import LogRecord
 from node.group.stored_tables import store_new_table
 from node.proofs.bet_outcome import BetId
+from node.proofs.lineage import Lineage
 from node.proofs.prover import PlacedBet, Prover
 from node.proofs.receipt import OperationPart
 from node.proofs.replay import ReplayedBlock, StoredChain, replay
+from node.replica.state import start_state
 from node.storage.config import DataDir
 from node.storage.store import NodeStore
 from node.storage.table_file import Table
@@ -42,14 +44,11 @@ class SignedTable(CrapsCluster):
 
     def replay_blocks(self, chain: StoredChain | None = None) -> list[ReplayedBlock]:
         """Replay this table's chain, or `chain` in its place, and return the executed blocks."""
-        return list(
-            replay(
-                self.context, self._members, tuple(range(len(self._members))), chain or self.chain
-            )
-        )
+        state = start_state(self.context, self.signed_table.descriptor, b"")
+        return list(replay(self.context, state, chain or self.chain))
 
     def prover(self) -> Prover:
-        return Prover(self.signed_table, self.context, self.chain)
+        return Prover(Lineage(self.signed_table, self.chain, self.verify))
 
     @cached_property
     def bets(self) -> list[PlacedBet]:

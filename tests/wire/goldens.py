@@ -237,7 +237,10 @@ class ExampleTable:
         roll = RollPart(game, b"chain", leaf, final, leaf, leaf)
         bet = OperationPart(final, 4, 2, leaf, leaf, (members,))
         change = self.epoch_change()
-        return Bundle(self.descriptor, self.table.accepts, (change,), (bet,), 3, (roll,), (game,))
+        return Bundle(
+            self.descriptor, self.table.accepts, (change,), (bet,), 3, (roll,), (game,),
+            (b"a checkpoint",), ((HEIGHT + 1, 2),),
+        )  # fmt: skip
 
     def chunk(self) -> StateChunk:
         """Return a state sync chunk with two accounts and their Merkle paths."""

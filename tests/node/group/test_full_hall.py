@@ -17,7 +17,8 @@ from node.game.params import GUESTS_MAX, encode_params
 from node.group.desk import HALL_ARRIVALS_MAX
 from node.group.request_queue import DeskRequest
 from node.group.seating import NewTable
-from node.proofs.audit import chain_context_of, chain_of_store
+from node.proofs.audit import chain_of_store
+from node.proofs.lineage import Lineage
 from node.proofs.prover import Prover
 from node.proofs.verifier import check_bundle
 from node.replica import replica, state_sync
@@ -92,7 +93,7 @@ def check_proof_of_roll(host: Player) -> None:
     table_dir = host.data_dir.require_current()
     table = load_table(table_dir.table)
     with closing(open_for_reading(table_dir.root)) as store:
-        proof = Prover(table, chain_context_of(table), chain_of_store(store)).prove_roll(1, None)
+        proof = Prover(Lineage(table, chain_of_store(store), verify)).prove_roll(1, None)
     assert len(check_bundle(proof, verify).rolls[0].result.bets) > GUESTS_MAX
 
 

@@ -25,12 +25,14 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, PlaceBets
 from node.proofs.audit import audit_data_dir
 from node.proofs.bet_outcome import BetId
+from node.proofs.lineage import Lineage
 from node.proofs.prover import Prover
-from node.proofs.replay import MissingError, RefutedError, StoredChain, replay
-from node.proofs.verifier import MAGIC, Bundle, prove_epochs
+from node.proofs.replay import MissingError, RefutedError, StoredChain, prove_epochs, replay
+from node.proofs.verifier import MAGIC, Bundle
 from node.replica.epoch_change import EpochChange
-from node.replica.membership import EPOCH_MS_MIN, SetVote, genesis_members
+from node.replica.membership import EPOCH_MS_MIN, Membership, SetVote, genesis_members
 from node.replica.outbox import PREVIEWED_MAX
+from node.replica.state import genesis_state
 from node.storage.store import FinalBlock
 from tests.node.proof_fixtures import with_fields
 from tests.node.signed_table import SignedTable
@@ -96,8 +98,9 @@ def test_epoch_ends_only_with_a_valid_certificate_for_its_seal(table: SignedTabl
 
 def test_chain_whose_first_validator_has_an_invalid_key_is_refuted(table: SignedTable) -> None:
     member = with_fields(genesis_members(table.signed_table.descriptor)[0], consensus_key=bytes(32))
+    state = genesis_state(table.context, Membership.genesis((member,), (0,)))
     with pytest.raises(RefutedError, match="not an acceptable Ed25519 key"):
-        next(replay(table.context, (member,), (0,), table.chain))
+        next(replay(table.context, state, table.chain))
 
 
 def test_signed_epoch_change_needs_a_merkle_path_and_valid_keys(table: SignedTable) -> None:
@@ -161,7 +164,7 @@ def test_prover_says_why_a_roll_has_no_proof(
     chain = with_block(table.chain, height, final_of(table, height)._replace(certificate=b""))
     chain = replace(with_block(chain, height + 1, None), newest=height)
     with pytest.raises(MissingError, match=f"shows that block {height} is final"):
-        Prover(table.signed_table, table.context, chain).prove_roll(1, None)
+        Prover(Lineage(table.signed_table, chain, table.verify)).prove_roll(1, None)
     monkeypatch.setattr("node.proofs.prover.BUNDLE_BYTES_MAX", 100)
     with pytest.raises(OperatorError, match="but the limit is 100"):
         table.prove_roll(1)

@@ -528,11 +528,11 @@ def test_malformed_table_parameters_make_verification_inconclusive(example: Proo
 
 @pytest.mark.slow
 @pytest.mark.simulation
-@pytest.mark.parametrize("magic", [b"", b"bitcraps proof 3\n", b"bitcraps proof 5\n"])
+@pytest.mark.parametrize("magic", [b"", b"bitcraps proof 4\n", b"bitcraps proof 6\n"])
 def test_proof_of_another_format_version_is_inconclusive(
     example: ProofSamples, magic: bytes
 ) -> None:
-    with pytest.raises(MissingError, match="its format version is not 4"):
+    with pytest.raises(MissingError, match="its format version is not 5"):
         check_bundle(magic + encode(example.bundle), verify)
 
 

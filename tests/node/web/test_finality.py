@@ -24,7 +24,8 @@ from consensus.protocol.messages import (
 from netsim.byzantine.consensus_attacks import read_vote
 from node.proofs.replay import ReplayedBlock, StoredChain, finality_of, replay
 from node.replica.epoch_change import build_epoch_change
-from node.replica.membership import EPOCH_MS_MIN, SetVote, genesis_members
+from node.replica.membership import EPOCH_MS_MIN, SetVote
+from node.replica.state import start_state
 from node.runtime.recent_blocks import KeptBlock, KeptState
 from tests.harness.craps_cluster import CrapsCluster
 from tests.harness.data_dirs import chain_of_records
@@ -196,9 +197,7 @@ def test_browser_accepts_valid_finality_proofs_and_rejects_tampered_ones(
     assert cluster.table is not None
     descriptor = cluster.table.descriptor
     chain = chain_of_records(cluster.network.hosts[0].disk.records)
-    blocks = list(
-        replay(cluster.context, genesis_members(descriptor), descriptor.validators, chain)
-    )
+    blocks = list(replay(cluster.context, start_state(cluster.context, descriptor, b""), chain))
     seal = next(block for block in blocks if block.header.flags == BlockFlag.SEAL)
     final = finality_of(chain, seal.header.height)
     assert final is not None

@@ -1,0 +1,203 @@
+"""Proofs and audits of a game that has moved to other tables (PROTOCOL 9.4, 15.6)."""
+
+import json
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.encoding import decode_as, encode
+from consensus.protocol.effects import BlockLogged
+from consensus.protocol.messages import VoteKind
+from node.cli.main import run_command
+from node.proofs.verifier import MAGIC, Bundle
+from node.replica.membership import EPOCH_MS_MIN, SetVote
+from node.replica.state import ChainState
+from node.storage.config import DataDir
+from tests.node.moving_game import ANNA, BEN, CARLA, FIELD, MovingGame
+from tests.node.proof_fixtures import assert_refuted
+
+pytestmark = pytest.mark.simulation
+
+
+class Commands:
+    """Runs `bitcraps` on one data directory. `bundle` is the last proof."""
+
+    def __init__(self, root: Path, capsys: pytest.CaptureFixture[str]) -> None:
+        self.root, self._capsys = root, capsys
+
+    def run(self, *words: object, code: int = 0) -> str:
+        actual = run_command([*map(str, words), "--data", str(self.root)])
+        output = "".join(self._capsys.readouterr())
+        assert actual == code, output
+        return output
+
+    def json(self, *words: object) -> Any:
+        return json.loads(self.run(*words, "--json"))
+
+    def prove(self, *options: object) -> Any:
+        file = self.root.parent / "proof"
+        file.unlink(missing_ok=True)
+        self.run("prove", *options, "--out", file)
+        self.bundle = decode_as(file.read_bytes().removeprefix(MAGIC), Bundle)
+        return self.json("verify", file)
+
+    def last_bet(self) -> str:
+        return self.run("prove", "--list").splitlines()[-1].split()[0]
+
+
+@pytest.fixture
+def cli(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Commands:
+    return Commands(tmp_path / "data", capsys)
+
+
+@pytest.mark.parametrize(
+    ("kind", "when", "dealers"),
+    [
+        pytest.param(VoteKind.FINALIZE, lambda state: state.closed, 2, id="thrown afterwards"),
+        pytest.param(VoteKind.NOTARIZE, lambda state: state.closed, 3, id="settled by the move"),
+        pytest.param(VoteKind.FINALIZE, lambda state: state.rolls, 3, id="only notarized"),
+        pytest.param(VoteKind.FINALIZE, lambda _state: False, 3, id="final"),
+    ],
+)
+def test_roll_and_bet_are_proved_wherever_a_lid_interrupts_the_roll(
+    cli: Commands, kind: VoteKind, when: Callable[[ChainState], object], dealers: int
+) -> None:
+    first = MovingGame()
+    first.act(ANNA, FIELD)
+    first.lose_votes(kind, when)
+    first.roll()
+    second = first.move(BEN, CARLA)
+    second.wait()
+    second.move(BEN).write(cli.root)
+
+    audit = cli.json("verify")
+    assert audit["dealers"] == [{"names": ["anna", "ben", "carla"][-dealers:], "rolls": 1}]
+    assert [move["validators"] for move in audit["moves"]] == [["ben", "carla"], ["ben"]]
+    assert [move["dropped_blocks"] for move in audit["moves"]] == [0, 0]
+    assert (audit["skipped"], audit["houses"]) == ([], {"ben": 0})
+    proof, stored = cli.prove("--roll", 1), cli.json("status", "--roll", 1)
+    (roll,) = proof["rolls"]
+    assert proof["table_id"] == audit["table_id"]
+    assert (roll["dice"], roll["height"]) == (stored["dice"], stored["height"])
+    assert bool(cli.bundle.moved_rolls) == (kind == VoteKind.NOTARIZE)
+    bet = cli.prove("--bet", cli.last_bet())["bet"]
+    won = second.replicas[BEN].final.game.accounts[ANNA].chips - first.table.descriptor.stacks[0]
+    assert (bet["player"], bet["won"], bet["end_height"]) == ("anna", won, roll["height"])
+
+
+def test_bet_that_only_the_absent_player_saw_as_final_is_proved_with_its_house(
+    cli: Commands,
+) -> None:
+    first = MovingGame()
+    first.lose_votes(VoteKind.FINALIZE, lambda _state: True)
+    first.act(ANNA, FIELD)
+    assert first.replicas[ANNA].final.height > first.replicas[BEN].final.height
+    second = first.move(BEN)
+    second.roll()
+    second.write(cli.root)
+    proof = cli.prove("--bet", cli.last_bet())
+    assert (proof["bet"]["player"], proof["houses"]) == ("anna", {"ben": 1})
+    text = cli.run("verify")
+    assert "to the computer of ben, with the game as certified at the table of anna, ben" in text
+    assert "ben's computer made 1 roll alone" in text
+
+    assert_refuted(replace(cli.bundle, moves=()), "belongs to another table")
+    assert_refuted(replace(cli.bundle, moved_rolls=((1, 0),)), "no move in block 1")
+    other = encode(MovingGame().checkpoint().proof)
+    assert_refuted(replace(cli.bundle, moves=(other,)), "does not start with the game")
+    descriptor, accepts = first.table.descriptor, first.table.accepts
+    unmoved = Bundle(descriptor, accepts, (), cli.bundle.bet, 0, (), ())
+    assert_refuted(unmoved, "is not final")
+
+
+def test_founder_is_named_by_its_slot_and_needs_no_earlier_table(cli: Commands) -> None:
+    first = MovingGame()
+    second = first.move(BEN, CARLA)
+    second.act(BEN, FIELD)
+    second.roll()
+    second.write(cli.root)
+    shutil.rmtree(DataDir(cli.root).table_dir(first.table.chain_id).root)
+    assert cli.prove("--bet", cli.last_bet())["bet"]["player"] == "ben"
+    assert not cli.bundle.moves
+    unnamed = replace(cli.bundle.bet[0], identity=())
+    assert_refuted(replace(cli.bundle, bet=(unnamed,)), "does not identify player 1")
+    assert f"skipped blocks 1 to {first.replicas[BEN].final.height}," in cli.run("verify")
+
+
+def test_bet_that_comes_down_with_the_move_is_proved(cli: Commands) -> None:
+    first = MovingGame()
+    first.act(ANNA, FIELD)
+    second = first.move(BEN, CARLA, barred=[ANNA])
+    second.write(cli.root)
+    bet = cli.prove("--bet", cli.last_bet())["bet"]
+    assert (bet["came_down"], bet["end_height"]) == (True, second.table.descriptor.start_height)
+    before, after = cli.bundle.down
+    assert_refuted(replace(cli.bundle, down=(before, replace(after, seats=()))), "the seats do not")
+
+
+@pytest.mark.parametrize("is_seal_final", [False, True])
+def test_game_is_proved_across_a_move_at_the_end_of_an_epoch(
+    cli: Commands, is_seal_final: bool
+) -> None:
+    first = MovingGame()
+    first.act(ANNA, FIELD)
+    first.lose_votes(VoteKind.FINALIZE, lambda state: state.is_sealed and not is_seal_final)
+    first.act(CARLA, SetVote(0))
+    first.wait(EPOCH_MS_MIN)
+    assert first.checkpoint().state.membership.epoch == 1
+    assert first.replicas[BEN].final.membership.epoch == is_seal_final
+    first.move(BEN, barred=[ANNA]).write(cli.root)
+    assert not cli.json("verify")["skipped"]
+    assert cli.prove("--bet", cli.last_bet())["bet"]["player"] == "anna"
+
+
+def test_roll_that_a_move_has_left_out_is_reported_and_proves_nothing(cli: Commands) -> None:
+    first = MovingGame()
+    first.act(BEN, FIELD)
+    stale = first.checkpoint()
+    first.roll()
+    second = first.move(BEN, checkpoint=stale)
+    second.roll()
+    second.write(cli.root)
+    dropped = first.replicas[BEN].final.height - stale.state.height
+    assert f"that move has left out {dropped} final blocks" in cli.run("verify")
+    cli.prove("--roll", 1, "--table", first.table.chain_id.hex())
+    left_out = cli.bundle.rolls
+    assert cli.prove("--bet", cli.last_bet())["houses"] == {"ben": 1}
+    assert_refuted(replace(cli.bundle, rolls=left_out), "was not carried to the next table")
+
+
+def test_computer_that_lacks_the_last_blocks_before_a_move_says_so(cli: Commands) -> None:
+    first = MovingGame()
+    first.act(BEN, FIELD)
+    records, height = first.network.hosts[BEN].disk.records, first.replicas[BEN].final.height
+    count = len(records)
+    first.roll()
+    del records[count:]
+    first.move(BEN).write(cli.root)
+    assert cli.json("verify")["skipped"] == [[height + 1, first.replicas[BEN].final.height]]
+    for options in ("--roll", 1), ("--bet", cli.last_bet()):
+        assert f"lacks blocks between {height + 1} and" in cli.run("prove", *options, code=2)
+    assert "has not stored roll 1" in cli.run("status", "--roll", 1, code=2)
+
+
+def test_forged_block_of_the_earlier_table_is_refuted(cli: Commands) -> None:
+    first = MovingGame()
+    records = first.network.hosts[BEN].disk.records
+    one, two, *_ = (record for record in records if isinstance(record, BlockLogged))
+    records[records.index(one)] = replace(one, header=two.header, body=two.body)
+    first.move(BEN).write(cli.root)
+    assert "block 1: it is stored under the wrong hash" in cli.run("verify", code=1)
+
+
+def test_start_that_does_not_follow_from_its_checkpoint_is_refuted(cli: Commands) -> None:
+    first = MovingGame()
+    honest = first.checkpoint()
+    forged = replace(honest, settled=replace(honest.settled, game=honest.settled.game.fork()))
+    forged.settled.game.evict(ANNA)
+    first.move(BEN, CARLA, checkpoint=forged).write(cli.root)
+    assert "does not start with the game of its checkpoint" in cli.run("verify", code=1)
