@@ -17,6 +17,7 @@ from node.analysis.bet_delays import DelayTracker, delay_lines
 from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording, Step
 from node.analysis.tables import SHORT_ID_CHARS
+from node.analysis.traffic import read_traffic
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import BlockResult, RollResult, describe
@@ -26,6 +27,7 @@ from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.prover import accepted_bet
 from node.proofs.receipt import ExecutedOperation, find_operation, operation_text
 from node.recording.entries import InputKind
+from node.recording.notes import Moved
 from node.recording.playback import submission_of
 from node.replica.effects import BlockExecuted
 from node.replica.mempool import AnyOperation
@@ -206,6 +208,9 @@ class _BetTimeline:
                 )
                 return
         self.lines.append("the bet is still on the layout at the end of the recording")
+        if read_traffic(self.source).notes_of(Moved):
+            command = f"bitcraps prove --bet {self._bet_id.text}"
+            self.lines.append(f"the game then moved to another table: `{command}` follows it there")
 
     def _describe_roll(self, tracker: BetTracker, roll: ProvedRoll, replica: Replica) -> None:
         self.delays.on_roll()

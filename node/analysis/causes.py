@@ -28,7 +28,7 @@ from node.analysis.traffic import ViewId
 from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import SLOW_ROUND_MS, STALL_MS
 
-_ABSENCES = frozenset({Kind.CRASH, Kind.STOP, Kind.PAUSE})
+_ABSENCES = frozenset({Kind.CRASH, Kind.STOP, Kind.MOVE, Kind.PAUSE})
 
 
 def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident]:

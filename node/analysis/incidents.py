@@ -32,6 +32,7 @@ class Kind(enum.StrEnum):
 
     CRASH = "crash"
     STOP = "stop"
+    MOVE = "move"
     PAUSE = "pause"
     PARTITION = "partition"
     ONE_WAY_LOSS = "one-way-loss"

@@ -19,7 +19,7 @@ from itertools import pairwise
 import msgspec
 
 from node.analysis.incidents import CONNECT_MS, Incident, Kind, Table, account_for
-from node.analysis.node_faults import absences, running_periods
+from node.analysis.node_faults import absences, running_periods, suspensions
 from node.analysis.periods import Period, group_overlapping, merge_periods, overlap_ms, subtract
 from node.analysis.traffic import Traffic
 from node.time_format import format_duration
@@ -96,7 +96,10 @@ def find_network_faults(table: Table, slow: Sequence[Incident]) -> Iterator[Inci
     `slow` holds the incidents that other detectors have found. A gap in a link's
     traffic that one of them explains is not reported as a network fault.
     """
-    away = {slot: absences(table, report) for slot, report in table.recorded.items()}
+    away = {
+        slot: [*absences(table, report), *suspensions(table, report)]
+        for slot, report in table.recorded.items()
+    }
     gaps: list[_Gap] = []
     unverified: list[_Gap] = []
     for receiver, traffic in table.traffic.items():
@@ -135,8 +138,8 @@ def _gaps(
 ) -> Iterator[tuple[_Gap, bool]]:
     """Yield the periods in which `receiver` got no frames from `sender` although it should have.
 
-    The `absent` periods, in which either node was down or paused, are left out. Each gap is paired
-    with a flag that is True if the sender's own recording shows that it was running during the gap.
+    The `absent` periods, in which either node was down, paused or suspended, are left out. Each gap
+    is paired with a flag that is True if the sender's own recording shows that it was running then.
     """
     traffic, runs = table.traffic[receiver], table.recorded[receiver].runs
     links = merge_periods(traffic.links.get(sender, ()))

@@ -1,4 +1,4 @@
-"""Find crashes, stops and pauses. Only a node's own recording can tell them apart."""
+"""Find crashes, stops, moves and pauses. Only a node's own recording can tell them apart."""
 
 import re
 from collections.abc import Iterator, Mapping, Sequence
@@ -9,7 +9,7 @@ from node.analysis.periods import Period, merge_periods, split_where, subtract
 from node.analysis.slow_nodes import DELAYS_PER_WAIT, slow_disk_periods
 from node.analysis.traffic import Traffic
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN
-from node.recording.notes import Signaled
+from node.recording.notes import Moved, Signaled, Suspended
 from node.recording.run_summary import FREEZE_MS_MIN, LOST, STOPPED, NodeReport, NodeRun
 from node.time_format import format_duration
 
@@ -51,7 +51,7 @@ def stop_signal(table: Table, report: NodeReport, run: NodeRun) -> str:
 
 
 def find_node_faults(table: Table) -> Iterator[Incident]:
-    """Yield every crash, halt, stop and pause, except clean stops at the end of the session."""
+    """Yield every crash, halt, stop, move and pause, except clean stops at the session's end."""
     # The play session cannot have been ending before the last stall ended or the last node started.
     ending_ms = max(
         table.end_ms - SESSION_END_WINDOW_MS,
@@ -61,11 +61,50 @@ def find_node_faults(table: Table) -> Iterator[Incident]:
     for report, is_running in zip(table.reports, table.live, strict=True):
         last_ms = table.end_ms - SESSION_END_WINDOW_MS if is_running else ending_ms
         yield from _ended_runs(table, report, last_ms, is_running=is_running)
+        yield from _moves(table, report)
         for series in split_where(_pauses(table, report), _starts_series):
             if len(series) >= SERIES_PAUSES_MIN:
                 yield _repeated_pauses(table, report, series)
             else:
                 yield from (_single_pause(table, report, pause) for pause in series)
+
+
+def suspensions(table: Table, report: NodeReport) -> Iterator[Period]:
+    """Yield the periods in which a running node chose to take no part in consensus."""
+    return (period for run in report.runs for period in _suspensions_in(table, report, run))
+
+
+def _suspensions_in(table: Table, report: NodeReport, run: NodeRun) -> list[Period]:
+    notes = _own_traffic(table, report).notes_of(Suspended)
+    since_ms = 0 if run is report.runs[0] else run.since_ms  # The period may begin within a run.
+    changes = [(ms, note.is_suspended) for ms, note in notes if since_ms <= ms <= run.until_ms]
+    steps = pairwise((*changes, (run.until_ms, False)))
+    return [
+        (max(ms, run.since_ms), end_ms)
+        for (ms, is_suspended), (end_ms, _) in steps
+        if is_suspended and end_ms >= run.since_ms
+    ]
+
+
+def _has_moved(table: Table, report: NodeReport, run: NodeRun) -> bool:
+    notes = _own_traffic(table, report).notes_of(Moved)
+    return any(run.since_ms <= ms <= run.until_ms for ms, _ in notes)
+
+
+def _moves(table: Table, report: NodeReport) -> Iterator[Incident]:
+    node, slots = f"{table.name(report.me)}'s node", _slots(report)
+    for run, later in zip(report.runs, (*report.runs[1:], None), strict=True):
+        periods = _suspensions_in(table, report, run)
+        if _has_moved(table, report, run):
+            start_ms = run.until_ms
+            if periods and periods[-1][1] == run.until_ms:
+                start_ms, _ = periods.pop()
+            text = f"{node} left for a table that continues this game"
+            yield Incident(Kind.MOVE, slots, start_ms, later.since_ms if later else None, text)
+        for start_ms, end_ms in periods:
+            length = format_duration(end_ms - start_ms)
+            text = f"{node} did not vote for {length}, while it waited to move to another table"
+            yield Incident(Kind.MOVE, slots, start_ms, end_ms, text)
 
 
 def _starts_series(series: Sequence[Period], pause: Period) -> bool:
@@ -167,7 +206,7 @@ def _ended_runs(
             yield Incident(Kind.CRASH, _slots(report), run.until_ms, None, text)
             break
         is_last = later is None and run.until_ms > ending_ms
-        if run.end == LOST or (is_last and run.end == STOPPED):
+        if run.end == LOST or (run.end == STOPPED and (is_last or _has_moved(table, report, run))):
             continue
         if later is None and run.end is None and is_running:
             break

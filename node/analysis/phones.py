@@ -18,6 +18,7 @@ from node.analysis.periods import split_where
 from node.recording.notes import (
     PINGS_MAX,
     Contact,
+    Moved,
     PhonesChanged,
     PhonesRefused,
     Rolled,
@@ -105,6 +106,7 @@ def _events(table: Table) -> Iterator[_Event]:
     for host, traffic in table.traffic.items():
         for ms, note in traffic.notes_of(PhonesChanged):
             yield _Event(max(0, ms - note.ago_ms), host, note.contact, unpack_slots(note.slots))
+        yield from (_Event(ms, host, Contact.DONE) for ms, _ in traffic.notes_of(Moved))
         report = table.recorded[host]
         for start_ms, end_ms in absences(table, report):
             if end_ms - start_ms >= AWAY_MS_MIN or any(

@@ -244,7 +244,7 @@ def summarize(
         has_problems=bool(stalls)
         or any(report.faults for report in reports)
         or any(
-            incident.kind not in {Kind.STOP, Kind.PHONE_LEFT, Kind.UNKNOWN}
+            incident.kind not in {Kind.STOP, Kind.MOVE, Kind.PHONE_LEFT, Kind.UNKNOWN}
             for incident in incidents
         ),
     )

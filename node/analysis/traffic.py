@@ -26,7 +26,7 @@ from consensus.protocol.timing import CLOCK_STEP_MS_MAX
 from node.analysis.periods import Period, overlap_ms
 from node.analysis.sources import Recording
 from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart
-from node.recording.notes import Note, PhonesChanged, decode_note
+from node.recording.notes import Note, PhonesChanged, Suspended, decode_note
 
 CLOCK_PERIOD_MS = 600_000
 """The longest period for which the analysis treats the offset between two clocks as constant.
@@ -188,7 +188,7 @@ def read_traffic(source: Recording, since_ms: int = 0, until_ms: int = TIME_MS_M
 
 def _changes_connections(entry: Input) -> bool:
     if entry.kind == InputKind.NOTE:
-        return isinstance(decode_note(entry.arguments[0][1]), PhonesChanged)
+        return isinstance(decode_note(entry.arguments[0][1]), PhonesChanged | Suspended)
     return entry.kind in _LINK_KINDS
 
 

@@ -4,6 +4,7 @@ The commands Play again and Continue open a lobby for the next table. They work 
 table, which is one that has ended or cannot make progress.
 """
 
+import logging
 from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial
@@ -56,6 +57,8 @@ from node.storage.table_file import Table, member_of
 from node.texts import Text, Wording
 from node.views.lobby import AddressState
 from node.views.next_game import NextGameView, OfferView, next_game_text, with_outlook
+
+log = logging.getLogger(__name__)
 
 ALONE_SECONDS = 7.0
 """How long a node must have had no link to a member before it may start a new table alone.
@@ -530,11 +533,14 @@ class TablePlace(Place):
     def _advance_move(self) -> None:
         """Stop or resume voting as a move requires, and pass it what this node has learned."""
         move, lobby, replica = self._move, self._lobby, self._runtime.replica
+        was_held = move.is_roll_held
         has_roll = bool(replica.notarized.closed) or move.is_roll_held
         if not lobby.has_signed_move and (self._is_moving or (has_roll and self._is_stopped)):
             move.observe(replica, self.group.results.verified(self._chain_id))
             present = self._present().items() if self._is_moving else ()
             move.hear(presence for key, presence in present if key in lobby.founders)
+        if move.is_roll_held and not was_held:
+            log.warning("roll held height=%d", replica.final.height)
         if move.is_roll_held and lobby.click and lobby.click.consent.terms.continues:
             lobby.cancel()
         move.set_leaving(is_leaving=self._is_moving)
@@ -553,6 +559,7 @@ class TablePlace(Place):
         if not self._move.has_left:
             write_file(self._marker, b"This game has moved to another table.\n", replace=True)
             self._move.has_left = True
+            log.info("left for a signed table height=%d", self._runtime.replica.final.height)
 
     @override
     def _store_founded(self, table: Table) -> Table:

@@ -61,6 +61,16 @@ class Signaled(_Note, frozen=True, tag="signal"):
     name: _Word
 
 
+class Suspended(_Note, frozen=True, tag="suspended"):
+    """The node has stopped or resumed giving inputs to its replica, for a move or a removal."""
+
+    is_suspended: bool
+
+
+class Moved(_Note, frozen=True, tag="moved"):
+    """The node is closing this table for one that continues its game."""
+
+
 class ErrorsLogged(_Note, frozen=True, tag="logged-error"):
     """The node has logged `count` errors of one type, and has kept running."""
 
@@ -109,7 +119,7 @@ class PhonesRefused(_Note, frozen=True, tag="phones-refused"):
 
 Note: TypeAlias = (
     Packets | ComputerChanged | Signaled | ErrorsLogged | PhonesChanged | TapsLate | Rolled
-    | PhonesRefused
+    | PhonesRefused | Suspended | Moved
 )  # fmt: skip
 RecordNote: TypeAlias = Callable[[Note], None]
 _DECODER: msgspec.msgpack.Decoder[Note] = msgspec.msgpack.Decoder(Note)

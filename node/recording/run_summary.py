@@ -27,6 +27,7 @@ from consensus.protocol.messages import (
 from consensus.protocol.validators import ValidatorIndex
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN, ClockLog, ClockPeriod, OffsetMs
 from node.recording.entries import InputKind, WallMs
+from node.recording.notes import Suspended, decode_note
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted
 from node.replica.names import validate_name
 from node.replica.replica import Replica
@@ -73,7 +74,7 @@ The frames show which validator delayed the block. A limit is needed because a p
 during a stall.
 """
 
-_RECEIVE, _END = int(InputKind.RECEIVE), int(InputKind.END)
+_RECEIVE, _END, _NOTE = int(InputKind.RECEIVE), int(InputKind.END), int(InputKind.NOTE)
 _STATUS = bytes((FrameType.STATUS,))
 _LINK_KINDS = frozenset(map(int, (InputKind.START, InputKind.PEER_UP, InputKind.PEER_DOWN)))
 _OBSERVED_EFFECTS = frozenset({Committed, BlockExecuted, PeerFault, Halt, StateSyncCompleted})
@@ -281,6 +282,7 @@ class RunObserver:
         self.waiting_since_ms: int | None = None
         """The monotonic time since which pending work has waited for a block, or None if idle."""
         self._has_slept = False  # True if the clock jumped since the last block.
+        self._is_suspended = False  # Timers are then overdue although the process runs.
         self._stall: Stall | None = None
         # Frames received for the current and the previous block. They are parsed only if the round
         # turns out to be slow.
@@ -341,6 +343,8 @@ class RunObserver:
                 self._round_frames, self._round_bytes = [], 0
         elif kind in _LINK_KINDS:
             self._on_link_change(kind, arguments)
+        elif kind == _NOTE and isinstance(note := decode_note(arguments[0][1]), Suspended):
+            self._is_suspended = note.is_suspended
         if kind == _END or error:
             self.report.runs[-1].end = self.report.runs[-1].end or error or STOPPED
         for effect in effects:
@@ -396,10 +400,11 @@ class RunObserver:
         """
         last_mono_ms, last_wall_ms = self._last
         skipped_ms = (wall_ms - last_wall_ms) - (mono_ms - last_mono_ms)
+        deadline_ms = None if self._is_suspended else self._deadline_ms
         if skipped_ms >= SKIPPED_MS_MIN:
             since_ms = max(last_wall_ms, wall_ms - skipped_ms - CLOCK_JUMP_MS_MIN)
             self.report.freezes.append((since_ms, wall_ms))
-        elif (self._deadline_ms is not None and mono_ms - self._deadline_ms >= FREEZE_MS_MIN) or (
+        elif (deadline_ms is not None and mono_ms - deadline_ms >= FREEZE_MS_MIN) or (
             mono_ms - last_mono_ms >= BACKLOG_MS_MIN and len(dict(frames)) > 1
         ):
             self.report.freezes.append((last_wall_ms, wall_ms))

@@ -195,6 +195,8 @@ class ProtocolRuntime:
         It covers the members, the validators, the join requests, and locking or ending the table.
         """
         self._is_suspended = self._must_greet = False
+        self.on_suspension: Callable[[bool], None] = lambda _is_suspended: None
+        """Called when the event loop begins or ceases to hold the replica still."""
         self.halted: str | None = None
         """The reason why this node halted, or None if it has not."""
         self.bound_addresses: tuple[Address, ...] = ()
@@ -390,7 +392,7 @@ class ProtocolRuntime:
             while self.halted is None and not self.replica.is_done:
                 steps += 1
                 if self.is_suspended:
-                    await self._discard_input()
+                    await self._stand_still()
                     continue
                 has_input = self.mesh.has_input or self._must_greet
                 if not (has_input or self._can_submit or self._guest_actions.queued):
@@ -410,6 +412,14 @@ class ProtocolRuntime:
                 "stopping after a failure in the replica, disk or event loop", exc_info=True
             )
             raise
+
+    async def _stand_still(self) -> None:
+        log.info("voting suspended height=%d", self.replica.final.height)
+        self.on_suspension(self.is_suspended)
+        while self.is_suspended:
+            await self._discard_input()
+        log.info("voting resumed height=%d", self.replica.final.height)
+        self.on_suspension(self.is_suspended)
 
     async def _discard_input(self) -> None:
         """Drop the frames that reach a suspended node, and wait. Operations stay queued."""
