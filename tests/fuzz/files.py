@@ -1,4 +1,4 @@
-"""Targets: proofs, results, stores and bundles of recordings, with their commands."""
+"""Targets: proofs, checkpoints, results, stores and bundles of recordings, with their commands."""
 
 import io
 import re
@@ -27,13 +27,17 @@ from node.game.receipts import RollResult
 from node.game.registry import rules_of_table
 from node.game.session import seats_root_of
 from node.proofs.bet_outcome import BetId
+from node.proofs.checkpoint import Checkpoint, CheckpointProof, own_checkpoint, verify_checkpoint
 from node.proofs.receipt import OperationPart
+from node.proofs.replay import RefutedError
 from node.proofs.verifier import MAGIC, Bundle, RollPart, SessionPart
 from node.recording.entries import RUN_REPORT
 from node.recording.ring_buffer import RING_DIR, SEGMENT_ENTRIES_MAX, build_ring_files
 from node.replica.epoch_change import Leaf
-from node.replica.genesis import RULES_VERSION
-from node.replica.state import StateRoots, chain_digest, decode_snapshot
+from node.replica.genesis import RULES_VERSION, build_descriptor, chain_id_of
+from node.replica.membership import prove_key
+from node.replica.replica import Replica
+from node.replica.state import StateRoots, chain_digest, decode_snapshot, encode_snapshot
 from node.results.evidence import ResultEvidence, build_evidence, read_evidence, result_of
 from node.results.report import ID_CHARS
 from node.results.result_exchange import ResultExchange
@@ -42,9 +46,11 @@ from node.results.summary import Result
 from node.storage.config import DataDir, write_config
 from node.storage.files import make_directory
 from node.storage.keystore import create_keys
+from node.storage.table_file import Accept, Table
 from tests.fuzz.game import played_game
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target
+from tests.node.signed_table import write_data_dir
 
 Patches: TypeAlias = list[tuple[int, bytes]]
 """Offsets in a ZIP file, counted back from its end where its index is, and bytes to write there."""
@@ -157,6 +163,53 @@ def _feed_proof(data: bytes, sandbox: Sandbox) -> bool:
     return _run_command("verify", path, "--data", sandbox.directory / "data") == 0
 
 
+def _checkpoint_seeds() -> Iterator[bytes]:
+    """Yield checkpoints at the table's start, in a roll, and in the second epoch."""
+    game = played_game()
+    table, blocks = game.signed_table, game.replay_blocks()
+    start = CheckpointProof(table.descriptor, table.accepts, (), b"", b"", b"")
+    closed = next(block for block in blocks if block.state.closed)
+    items = next(block.body.system for block in blocks if block.state.rolls)
+    snapshot = encode_snapshot(closed.state)
+    rolling = replace(start, header=closed.final.header, snapshot=snapshot, settlements=items)
+    last = own_checkpoint(table, game.replicas[1])
+    assert last is not None
+    yield from map(encode, (start, rolling, last.proof))
+
+
+def _successor(checkpoint: Checkpoint) -> Table:
+    """Return the table at which member 1 continues alone. Raises `RefutedError`."""
+    earlier, (voter, player) = played_game().signed_table.descriptor, played_game().keys_of(1)
+    draft = build_descriptor(
+        earlier.name, bytes(16), earlier.members[1:2], earlier.params, stacks={player.public_key: 0}
+    )
+    descriptor, _ = checkpoint.successor(draft)
+    chain_id = chain_id_of(descriptor)
+    accept = encode(Accept(chain_id, prove_key(voter, player.public_key, chain_id)))
+    accepts = (sign_envelope(player, Domain.ACCEPT, chain_id, accept),)
+    return checkpoint.complete(Table(descriptor, accepts, ((),)))
+
+
+def _feed_checkpoint(data: bytes, sandbox: Sandbox) -> bool:
+    """Continue from any state that the validators sign: audit the new table, and start a node."""
+    game = played_game()
+    with suppress(Exception):  # The node gets a checkpoint that cannot be repaired as it is.
+        proof = decode_as(data, CheckpointProof)
+        root = decode_snapshot(proof.snapshot, game.context).root
+        block = _certified(FinalHeader(proof.header, (), b""), state_root=root)
+        if not proof.epochs:
+            data = encode(replace(proof, header=block.header, certificate=block.certificate))
+    try:
+        table = _successor(verify_checkpoint(data, verify))
+    except RefutedError:
+        return False
+    if table.validate():
+        return False
+    setup = replace(game.replicas[0].setup, chain_id=table.chain_id, start=table.start)
+    Replica(setup).start(game.network.clock(0))
+    return _run_command("verify", "--data", write_data_dir(sandbox.directory / "data", table)) == 0
+
+
 def _result_seeds() -> Iterator[bytes]:
     """Yield the result of a game that stopped during the roll, in this and another version."""
     game = played_game()
@@ -241,6 +294,7 @@ def _feed_store(changes: StoreChanges, sandbox: Sandbox) -> bool:
 
 
 PROOFS = Target(bytes, _proof_seeds, _feed_proof, weight=2)
+CHECKPOINTS = Target(bytes, _checkpoint_seeds, _feed_checkpoint)
 RESULTS = Target(bytes, _result_seeds, _feed_result)
 STORES = Target(StoreChanges, _store_seeds, _feed_store)
 BUNDLES = Target(Recording, _bundle_seeds, _feed_bundle, weight=3)

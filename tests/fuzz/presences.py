@@ -30,7 +30,7 @@ from node.group.presence import (
     presence_frame,
 )
 from node.group.roster import Entry, Roster
-from node.replica.genesis import MEMBERS_MAX, Join, build_descriptor
+from node.replica.genesis import MEMBERS_MAX, Descriptor, Join, Origin, build_descriptor
 from node.replica.membership import Membership, genesis_members
 from node.storage.table_file import Table, sign_accept, sign_join
 from tests.english import english
@@ -75,6 +75,12 @@ class PresenceAttack(NamedTuple):
     steps: list[Step]
 
 
+def _successor(draft: Descriptor) -> Descriptor:
+    """Add an origin and a start. The target `checkpoints` covers where they come from."""
+    origins = (Origin(TABLE.chain_id, 0, bytes(32), ()),)
+    return replace(draft, stacks=(0,) * len(draft.members), origins=origins, start=bytes(32))
+
+
 def _seeds() -> Iterator[PresenceAttack]:
     def step(presence: Presence) -> Step:
         return Step(ATTACKER.unsign(presence_frame(presence)), is_late=True, click="agree")
@@ -92,6 +98,7 @@ def _seeds() -> Iterator[PresenceAttack]:
             terms.name, NONCE, members, terms.params, keeps_stacks=bool(terms.keeps_stacks),
             continues=terms.continues, people=people,
         )  # fmt: skip
+        draft = _successor(draft) if terms.continues else draft
         accepts = tuple(sign_accept(keys, draft) for keys in MEMBERS)
         presences = [stranger]
         for slot in (0, 2):
@@ -144,7 +151,9 @@ class _Node:
             )
         peers = {key: with_valid_terms(peer, CONTINUING) for key, peer in self._friends().items()}
         present = Screen(computers=(OWN, *(peer.sender for peer in peers.values())))
-        situation = Situation(own=OWN, roster=self.roster, peers=peers, present=present)
+        situation = Situation(
+            own=OWN, roster=self.roster, peers=peers, present=present, successor=_successor
+        )
         offer = self.lobby.offer(situation)
         return replace(situation, present=replace(present, terms=offer[0] if offer else None))
 

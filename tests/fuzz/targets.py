@@ -41,6 +41,7 @@ TARGETS: dict[str, Target[Any]] = {
     "names": invites.NAMES,
     "discovery": invites.DISCOVERY,
     "proofs": files.PROOFS,
+    "checkpoints": files.CHECKPOINTS,
     "results": files.RESULTS,
     "stores": files.STORES,
     "bundles": files.BUNDLES,

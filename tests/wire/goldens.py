@@ -70,15 +70,26 @@ from node.game.operations import (
     Working,
 )
 from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.group.presence import Answer, Computer, Consent, Presence, Room, SignedRequest, Terms
+from node.group.presence import (
+    Answer,
+    Chunk,
+    Computer,
+    Consent,
+    Fetch,
+    Presence,
+    Room,
+    SignedRequest,
+    Terms,
+)
 from node.group.roster import Entry, Roster
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.frames import ServiceFrame
 from node.network.invite import Invite
+from node.proofs.checkpoint import CheckpointProof
 from node.proofs.receipt import OperationPart
 from node.proofs.verifier import Bundle, RollPart, SessionPart
 from node.replica.epoch_change import EpochChange, Leaf, MemberLeaves, Tail
-from node.replica.genesis import Descriptor, Join, lobby_id_of
+from node.replica.genesis import Descriptor, Join, Origin, lobby_id_of, start_hash
 from node.replica.membership import (
     Admit,
     EndGame,
@@ -415,13 +426,35 @@ def admission() -> list[Golden]:
     consent = Consent(terms, bytes(16), 1, (members[0].identity,), (example.descriptor,), accept)
     request = SignedRequest(join, 1)
     answer = Answer(1, 3, "the table is full", (example.contact,), "join_lobby_full", ("Ann",), 4)
+    origin = Origin(example.chain_id, HEIGHT, example.block, NAMES[:2])
+    fetch, chunk = Fetch(example.chain_id, 131_072), Chunk(Fetch(example.block, 0), b"a part")
     presence = Presence(
         host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (room,),
         (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2, 1,
+        digest("golden", b"checkpoint"), (fetch,), (chunk,), 1, digest("golden", b"other table"), 1,
     )  # fmt: skip
     entries = Entry.of(members[0]), Entry(members[3].identity, "Pia", guest=1)
     records: dict[str, msgspec.Struct] = {
         "descriptor": example.descriptor,
+        "descriptor continuing": msgspec.structs.replace(
+            example.descriptor,
+            stacks=(0,) * SEATS,
+            continues=example.chain_id,
+            origins=(origin,),
+            start=start_hash(b"a snapshot"),
+        ),
+        "origin": origin,
+        "fetch": fetch,
+        "chunk": chunk,
+        "checkpoint-proof": CheckpointProof(
+            example.descriptor,
+            example.table.accepts,
+            (example.epoch_change(),),
+            encode(example.header),
+            example.final().certificate,
+            b"a snapshot",
+            (example.settle(),),
+        ),
         "signed-table": example.table.record,
         "computer": host,
         "terms": terms,

@@ -74,7 +74,14 @@ Stacks are so large that play never stops for lack of chips. An absent shooter d
 two seconds.
 """
 NODES_DIR = "nodes"
-KEPT_BY_WIPE = ("identity.key", "bitcraps.toml", "current.txt", "table.bin", "node.log")
+KEPT_BY_WIPE = (
+    "identity.key",
+    "bitcraps.toml",
+    "current.txt",
+    "table.bin",
+    "start.bin",
+    "node.log",
+)
 BOT_STRATEGIES = tuple(STRATEGIES[next(iter(NUMBERS.values()))])
 
 
