@@ -4,6 +4,7 @@ from collections.abc import Collection, Sequence
 
 import msgspec
 
+from netsim.checkers.invariants import InvariantViolationError
 from node.replica.genesis import Descriptor
 
 
@@ -20,16 +21,23 @@ class Founding(msgspec.Struct, frozen=True):
         without: The names that the click left out.
         continues: True for the same game, and False for a new one.
         phones: The names of the phones on the screen.
+        warns: The screen said that final bets may be lost.
     """
 
     computers: Collection[str]
     without: Collection[str] = ()
     continues: bool = False
     phones: Collection[str] = ()
+    warns: bool = False
 
 
 class Consents:
-    """The clicks with which one player has agreed to tables."""
+    """The clicks with which one player has agreed to tables.
+
+    Attributes:
+        signed: The click with which the node has signed each table that continues a game.
+        may_discard: A click since the node's last table has accepted that its rolls are discarded.
+    """
 
     def __init__(self, name: str) -> None:
         """Start with no click by the player `name`."""
@@ -37,26 +45,54 @@ class Consents:
         self._foundings: list[Founding] = []
         self._first_unused = 0
         self._followed: list[str] = []
+        self._unsigned: list[Founding] = []
+        self.signed: dict[Descriptor, Founding] = {}
+        self.may_discard = False
 
     def found(self, click: Founding) -> None:
         """Record that the player agrees to found a table."""
         self._foundings.append(click)
+        self._unsigned.append(click)
+
+    def sign(self, descriptor: Descriptor) -> None:
+        """Use up the click for a table that continues a game, or raise `InvariantViolationError`.
+
+        Its screen must have shown exactly the founders. A click that leaves somebody out can also
+        refer to the screen of an earlier click, and a removal has no screen.
+        """
+        founders = {member.nickname for member in descriptor.members}
+        recent = self._foundings[self._first_unused :]
+        left_out = {name for click in recent for name in click.without}
+        for click in reversed(self._unsigned):
+            screens = [{*each.computers} for each in (recent if click.without else [click])]
+            is_shown = any(shown - left_out <= founders <= (shown or founders) for shown in screens)
+            if click.continues and is_shown and founders.isdisjoint(click.without):
+                self._unsigned.remove(click)
+                self.signed[descriptor] = click
+                return
+        raise InvariantViolationError(
+            f"consent: {self._name} has no unused click to continue with {sorted(founders)}"
+        )
 
     def follow(self, names: Collection[str]) -> None:
         """Record that the player asks for a seat with these people, by a link or an offer."""
         self._followed += map(person_of, names)
 
-    def use(self, descriptor: Descriptor, present: Collection[str]) -> bool:
+    def use(
+        self, descriptor: Descriptor, present: Collection[str], *, is_return: bool = False
+    ) -> bool:
         """Return True if the clicks since the node's last new table cover this new table.
 
         `present` are the people whose nodes have been at the table. The clicks are then used up. A
         founder who arrives by a link or an offer must also have agreed to found it, at any time.
+        `is_return` is True if the node has been at the table before.
         """
         founders = [member.nickname for member in descriptor.members]
         unused = self._foundings[self._first_unused :]
         is_invited = any(name in present for name in self._followed)
         self._first_unused, self._followed = len(self._foundings), []
-        if self._name not in map(person_of, founders):
+        self._unsigned, self.may_discard = [], False
+        if is_return or self._name not in map(person_of, founders):
             return is_invited
         clicks = self._foundings if is_invited else unused
         return _covers(clicks, founders, continues=bool(descriptor.continues))

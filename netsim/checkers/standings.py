@@ -19,11 +19,12 @@ HOT_ROLLS = 6
 
 
 class CountedTable(msgspec.Struct, frozen=True, kw_only=True):
-    """One table of a game, up to the block that a node counts.
+    """A game up to the block of the table that a node counts for it.
 
     Attributes:
         nets: The winnings of each member by name, in slot order. The ledger allows them.
         rolls: The rolls, which the ledger has checked.
+        gives_win: False for a match that was not played to its end, or that is disputed.
         is_current: The node is at this table, and so knows more than the table's summary.
         is_behind: It may lack the counted block, and then knows only some of that.
         is_pending: Some chips depend on a roll that is not settled.
@@ -34,6 +35,7 @@ class CountedTable(msgspec.Struct, frozen=True, kw_only=True):
     rolls: Sequence[RollResult]
     time_ms: int
     has_ended: bool
+    gives_win: bool
     is_current: bool
     is_behind: bool
     is_pending: bool
@@ -58,33 +60,30 @@ def expect(what: str, shown: object, right: object) -> None:
 
 
 class CountedGame:
-    """A game's `tables` in the order of play, and the standings that a node shows for it."""
+    """The table that counts for a game, and the standings that a node shows for it."""
 
     def __init__(self, tables: Sequence[CountedTable], shown: Standings) -> None:
-        """Add up the tables."""
-        self.tables, self.shown = tables, shown
-        self._nets = Counter[str]()
-        self._is_removed: dict[str, bool] = {}
-        self._bettors: set[str] = set()  # As far as the summaries show (PROTOCOL 16.2).
-        for table in tables:
-            self._nets.update(table.nets)
-            for slot, name in enumerate(table.names):
-                self._is_removed[name] = table.ledger.lifecycle.is_removed(slot)
-            uneven = {name for name, net in table.nets.items() if net}
-            self._bettors |= table.bettors if table.has_ended and uneven else uneven
+        """Check that the node counts just one of the game's `tables`, since each has all of it."""
+        expect("the number of a game's tables that count", len(tables), 1)
+        (table,) = tables
+        self.table, self.shown, self._nets = table, shown, Counter(table.nets)
+        uneven = {name for name, net in table.nets.items() if net}
+        # As far as the summary shows (PROTOCOL 16.2).
+        self._bettors = table.bettors if table.has_ended and uneven else uneven
 
     def _contenders(self, bettors: Iterable[str]) -> dict[str, int]:
-        return {name: self._nets[name] for name in sorted(bettors) if not self._is_removed[name]}
+        slot_of, is_removed = self.table.names.index, self.table.ledger.lifecycle.is_removed
+        return {name: self._nets[name] for name in sorted(bettors) if not is_removed(slot_of(name))}
 
     def check_standings(self) -> None:
         """Check who is listed, with which chips, and in which place."""
-        shown, bettors = self.shown, self._bettors
+        table, shown, bettors = self.table, self.shown, self._bettors
         listed = {row.name for row in shown.players}
-        if self.tables[-1].has_ended and bettors:
+        if table.has_ended and bettors:
             listed = bettors
         else:  # Any member may be listed, because the spectators are not known yet.
             placed = {row.name for row in shown.players if row.place}
-            for table in (table for table in self.tables if table.is_current):
+            if table.is_current:
                 bettors = bettors | (table.bettors & placed if table.is_behind else table.bettors)
             listed = bettors | (listed & self._nets.keys())
         expect("the game's players", sorted(row.name for row in shown.players), sorted(listed))
@@ -92,12 +91,10 @@ class CountedGame:
             name, net = row.name, self._nets[row.name]
             expect(f"the winnings of {name}", row.net, net)
             expect(f"the stack of {name}", row.stack, row.bought_in + net)
-            # A table at which a member has not bet may or may not count for them.
-            least = _purchases(name, (table for table in self.tables if name in table.bettors))
-            most = _purchases(name, (table for table in self.tables if name in table.nets))
-            for what, value in ("buy-ins", row.bought_in), ("rebuys", row.rebuys):
-                expect(f"the {what} of {name}", value, min(max(value, least[what]), most[what]))
-        if not any(table.is_pending for table in self.tables):
+            slot = table.names.index(name)
+            expect(f"the buy-ins of {name}", row.bought_in, table.ledger.bought_in[slot])
+            expect(f"the rebuys of {name}", row.rebuys, table.ledger.rebuys[slot])
+        if not table.is_pending:
             expect("the chips on hold", shown.on_hold, 0)
         expect("the bank's winnings", shown.bank, -self._nets.total() - shown.on_hold)
         scores = {name: (net,) for name, net in self._contenders(bettors).items()}
@@ -105,6 +102,8 @@ class CountedGame:
 
     def winners(self) -> list[str]:
         """Return the winners, assuming that the game is over; [] if chips on hold decide it."""
+        if not self.table.gives_win:
+            return []
         nets, on_hold = self._contenders(self._bettors), self.shown.on_hold
         leaders = [name for name, net in nets.items() if net + on_hold >= max(nets.values())]
         return [] if len(self._bettors) < 2 or (on_hold and len(leaders) > 1) else leaders
@@ -116,7 +115,7 @@ class CountedGame:
         if charts.gaps:
             expect("the awards despite missed rolls", awards, {})
             return
-        totals = Counter(sum(roll.dice) for table in self.tables for roll in table.rolls)
+        totals = Counter(sum(roll.dice) for roll in self.table.rolls)
         expect("the number of rolls", charts.rolls, totals.total())
         expect("the dice", Counter({each.total: each.count for each in charts.dice}), totals)
         course, best_rolls = self._follow_rolls()
@@ -143,50 +142,35 @@ class CountedGame:
 
     def _follow_rolls(self) -> tuple[list[Counter[str]], Counter[str]]:
         """Return the winnings after each number of rolls, and each player's best roll."""
-        course, best_rolls, closing = [Counter[str]()], Counter[str](), Counter[str]()
-        for table in self.tables:
-            names = table.names
-            for roll in table.rolls:
-                gains = Counter[str]()
-                for bet in roll.bets:
-                    gains[names[bet.player]] += bet.profit - bet.lost - bet.vig - bet.rake
-                best_rolls |= gains
-                course.append(course[-1].copy())
-                course[-1].update(gains)
-            closing.update(table.nets)
-            course[-1] = closing.copy()  # The open bets are cashed out.
+        course, best_rolls, names = [Counter[str]()], Counter[str](), self.table.names
+        for roll in self.table.rolls:
+            gains = Counter[str]()
+            for bet in roll.bets:
+                gains[names[bet.player]] += bet.profit - bet.lost - bet.vig - bet.rake
+            best_rolls |= gains
+            course.append(course[-1].copy())
+            course[-1].update(gains)
+        course[-1] = self._nets  # The open bets are cashed out.
         return course, best_rolls
 
     def _hands(self) -> Iterable[tuple[str, int, int]]:
         """Yield the shooter, the rolls and the points made of the hand so far, after each roll."""
-        for table in self.tables:
-            hands: dict[int, tuple[str, int, int]] = {}
-            for roll in table.rolls:
-                previous, rolls, points = hands.pop(roll.serial, ("", 0, 0))
-                if not (roll.shooter and roll.board_before):
-                    continue
-                if (shooter := table.names[roll.shooter[0]]) != previous:
-                    rolls = points = 0
-                hand = shooter, rolls + 1, points + (sum(roll.dice) == roll.board_before[0])
-                if not roll.hand_ended:
-                    hands[roll.serial] = hand
-                yield hand
+        hands: dict[int, tuple[str, int, int]] = {}
+        for roll in self.table.rolls:
+            previous, rolls, points = hands.pop(roll.serial, ("", 0, 0))
+            if not (roll.shooter and roll.board_before):
+                continue
+            if (shooter := self.table.names[roll.shooter[0]]) != previous:
+                rolls = points = 0
+            hand = shooter, rolls + 1, points + (sum(roll.dice) == roll.board_before[0])
+            if not roll.hand_ended:
+                hands[roll.serial] = hand
+            yield hand
 
 
 def _sole_record(amounts: Mapping[str, int]) -> tuple[str, int] | None:
     best = [(name, n) for name, n in amounts.items() if 0 < n == max(amounts.values())]
     return best[0] if len(best) == 1 else None
-
-
-def _purchases(name: str, tables: Iterable[CountedTable]) -> Counter[str]:
-    """Return a member's "buy-ins" and "rebuys". What they carry to the next table counts once."""
-    total, stack, rebuys = Counter[str](), 0, 0
-    for table in tables:
-        slot, ledger = table.names.index(name), table.ledger
-        total["buy-ins"] += max(ledger.bought_in[slot] - stack, 0)
-        total["rebuys"] += max(ledger.rebuys[slot] - rebuys, 0)
-        stack, rebuys = ledger.bought_in[slot] + table.nets[name], ledger.rebuys[slot]
-    return total
 
 
 def _check_places(what: str, shown: Standings, scores: Mapping[str, tuple[int, ...]]) -> None:
@@ -200,8 +184,8 @@ def _check_places(what: str, shown: Standings, scores: Mapping[str, tuple[int, .
 
 def check_group(shown: Standings, games: Sequence[CountedGame]) -> None:
     """Check a group's standings, given its games, whose own standings have been checked."""
-    latest = max(games, key=lambda game: max(table.time_ms for table in game.tables))
-    over = (game for game in games if game.tables[-1].has_ended or game is not latest)
+    latest = max(games, key=lambda game: game.table.time_ms)
+    over = (game for game in games if game.table.has_ended or game is not latest)
     wins = Counter(name for game in over for name in game.winners())
     rows = [row for game in games for row in game.shown.players]
     names = sorted({row.name for row in rows})

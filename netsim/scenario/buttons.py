@@ -23,6 +23,9 @@ USUAL_BUTTONS: Mapping[str, str] = {
     "continue": "Agree to continue a stalled game at a new table.",
     "start-without": "Leave somebody out of the next table.",
     "offer": "Accept the offer to rejoin the others.",
+    "join-branch": "Accept an offer that discards rolls. It also counts as `offer`.",
+    "accept-result": "Accept an offer of a game that is over. It also counts as `offer`.",
+    "give-up-roll": "End a game without a winner, because a closed roll is held.",
     "confirm-result": "Let a peer's result count.",
 }
 """What people press in order to play."""

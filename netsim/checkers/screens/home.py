@@ -24,7 +24,7 @@ def check_home_group(
     check_group(replace(history, players=people), games)
     if own := [n for n, row in enumerate(people) if key in row.devices]:
         expect("its own row", shown["me"], own[0])
-    by_chain = {table.ledger.chain_id.hex(): game for game in games for table in game.tables}
+    by_chain = {game.table.ledger.chain_id.hex(): game for game in games}
     for entry in (entry for entry in shown["games"] if entry["id"] in by_chain):
         game = by_chain[entry["id"]]
         game.check_standings()
@@ -32,5 +32,5 @@ def check_home_group(
             expect("the number of a game's players", entry["players"], len(rows))
         net = sum(row.net for row in rows if key in row.devices)
         expect("its winnings in a game", entry["net"], net)
-        if entry["winners"] or game.tables[-1].has_ended:
+        if entry["winners"] or game.table.has_ended:
             expect("a game's winners", sorted(entry["winners"]), game.winners())

@@ -23,6 +23,7 @@ from node.results.report import ResultView
 from node.settings.new_table import request_for
 from node.settings.table_rules import inherited_rules
 from node.views.lobby import JoinRequestView
+from node.views.next_game import OfferView
 from node.views.table import PlayerView, TableView
 from node.web.api import operations as named, requests as web
 from node.web.state.lobby import LobbyState
@@ -30,8 +31,6 @@ from node.web.state.lobby import LobbyState
 RARELY, SOMETIMES, OFTEN = 0.015, 0.04, 0.2
 KEEP_STACKS_PROBABILITY = 1 / 3
 """The probability that a player who proposes the next game chooses to keep the stacks."""
-PLAY_ON_PROBABILITY = 0.85
-"""The same if a match was ended in its last hand. The next table then continues it."""
 
 Whims: TypeAlias = Iterator[tuple[float, Press]]
 
@@ -127,26 +126,35 @@ def decide_result(result: ResultView, *, counts: bool) -> Press:
 
 
 def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Press:
-    """Return Continue, Play again or Keep stacks, which leaves out the computers `without`."""
+    """Return the button that agrees to a next table, and leaves out the computers `without`."""
     game = view.next_game
     request = control.NextGame(shown=game.shown, without=without, offer=game.offer)
     button, label, variants = "play-again", "Play again", ["start-without"] if without else []
-    if not view.ended:
+    can_continue = bool(game.dealers) and not game.is_roll_held
+    if can_continue:
         button, label = "continue", "Continue"
-        if game.is_roll_held and not game.offer:
-            label = "End without a winner"
-            request = replace(request, action="new", keep_stacks=True)
+    elif game.is_roll_held:
+        button, label = "give-up-roll", "End without a winner"
+        request = request if game.offer else replace(request, action="new", keep_stacks=True)
     elif not game.offer:
-        is_cut_short = view.match and view.match.hand == view.match.hands and not view.match.is_over
-        probability = PLAY_ON_PROBABILITY if is_cut_short else KEEP_STACKS_PROBABILITY
-        if keeps := rng.random() < probability:
+        if keeps := rng.random() < KEEP_STACKS_PROBABILITY:
             label, variants = "Keep stacks", [*variants, "keep-stacks"]
-        if not keeps or view.minutes_left == 0 or (view.match and view.match.is_over):
-            request = replace(request, action="new", keep_stacks=keeps)
-    continues = not game.terms if game.offer else request.action == "continue"
+        request = replace(request, action="new", keep_stacks=keeps)
+    continues = can_continue and not game.terms
     label += f" without {', '.join(without)}" if without else ""
-    click = Founding(game.computers, without, continues, game.phones)
+    click = Founding(game.computers, without, continues, game.phones, game.may_lose_bets)
     return Press(button, label, request, founds=click, variants=variants)
+
+
+def accept(view: TableView, offer: OfferView) -> Press:
+    """Return the button that takes the player to the table of the others."""
+    variants = {"join-branch": offer.discards, "accept-result": offer.is_finished}
+    names_dealers = any(term.code in {"offer_dealers", "offer_was_house"} for term in offer.terms)
+    return Press(
+        "offer", "Rejoin", control.NextGame(shown=view.next_game.shown), follows=offer.names,
+        variants=[button for button, applies in variants.items() if applies],
+        discards=offer.discards, counts=view.chain if names_dealers else "",
+    )  # fmt: skip
 
 
 def lobby_whims(lobby: LobbyState) -> Whims:

@@ -9,13 +9,14 @@ import trio
 from consensus.crypto.signing import key_id
 from netsim.checkers.consent import person_of
 from netsim.checkers.decisions import Decision, Fact
+from netsim.checkers.invariants import InvariantViolationError, quorum_of
 from netsim.tiers.node.buttons import not_voted_out, secret_of
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.party import Party, Press
 from netsim.tiers.node.tables import ObservedTable
 from node.control.requests import DecideRequest, GetStandings, RemovePlayer, RemoveReply
 from node.game.params import JoinRule
-from node.results.report import StandingsReport
+from node.results.report import UNCOUNTED, ResultView, StandingsReport
 from node.storage.table_file import params_of
 from node.views.lobby import JoinRequestView
 from node.views.table import TableView
@@ -24,6 +25,10 @@ from node.web.state.app_state import AppState
 
 SETTLE_SECONDS = 5
 """The time that a node has for what it does in the background after a click."""
+SHORT_ABSENCE_MS = 10_000
+"""An absence of less than this asks nothing (PROTOCOL 15.6)."""
+WITHDRAW_MS = 2_000
+"""The time that a node has to withdraw that question once the absent are back."""
 
 
 class _Agreement(NamedTuple):
@@ -50,6 +55,8 @@ class DecisionWatch:
         self._table: ObservedTable | None = None
         self._agreements: list[_Agreement] = []  # Any of them may lead to the next table.
         self._since: dict[str, float] = {}
+        self._accepted_games: set[bytes] = set()  # By an offer that named who made the dice.
+        self._confirmed_tables: set[str] = set()
 
     def _lasts(self, condition: str, *, holds: bool) -> bool:
         """Return True if a condition has held at every look for `SETTLE_SECONDS`."""
@@ -74,6 +81,10 @@ class DecisionWatch:
             self._agreements.append(_NO_AGREEMENT)
         if press.follows or press.button in {"resume", "new-table"}:
             decisions.allow(Decision(Fact.PLAYING))
+        if press.counts:
+            self._accepted_games.add(self._party.tables.by_chain[bytes.fromhex(press.counts)].game)
+        if press.button == "confirm-result":
+            self._confirmed_tables |= {d.subject for d in press.decides if d.fact is Fact.REJECTED}
         if press.decides:
             self._since.clear()
         with decisions.deciding(press.decides):
@@ -129,6 +140,22 @@ class DecisionWatch:
             decisions.check(Fact.PHONES, shown=False)
         self._see_requests(view.join_requests, link)
         self._check_roster()
+        self._check_question(view, table)
+
+    def _check_question(self, view: TableView, table: ObservedTable) -> None:
+        """Check that a node does not suggest Continue for a short absence."""
+        game, index, now_ms = view.next_game, self._computer.index, self._party.tables.now_ms()
+        has_other_cause = game.offer or game.without or game.reason or view.removed_names
+        if has_other_cause or not (game.is_suggested and game.absent):
+            return
+        window = range(now_ms - SHORT_ABSENCE_MS, now_ms - WITHDRAW_MS)
+        heard_ms, slots = table.heard_ms[index], view.validator_slots
+        heard = sum(slot == view.me or any(ms in window for ms in heard_ms[slot]) for slot in slots)
+        if heard >= quorum_of(len(slots)) or heard_ms[view.me][0] > window.start:
+            raise InvariantViolationError(
+                f"premature: node {index} suggests Continue before an absence of "
+                f"{SHORT_ABSENCE_MS} ms"
+            )
 
     def _check_roster(self) -> None:
         """Check the approved people. A screen would show a loss only after they miss a game."""
@@ -201,9 +228,20 @@ class DecisionWatch:
 
     async def read_standings(self) -> StandingsReport:
         """Return the checked standings. Raises `OperatorError` if there are none."""
-        report, decisions = await self._computer.call(GetStandings()), self.decisions
-        for result in (result for result in report.results if result.state != "played"):
-            decisions.check(Fact.CONFIRMED, result.id, shown=result.state == "confirmed")
-            if result.state != "confirmed":  # It stays beside a later one that is rejected.
-                decisions.check(Fact.REJECTED, result.chain, shown=result.state == "rejected")
+        report = await self._computer.call(GetStandings())
+        for result in report.results:
+            if result.state not in {"played", "replaced"}:
+                self._check_result(result)
         return report
+
+    def _check_result(self, result: ResultView) -> None:
+        decisions, tables, index = self.decisions, self._party.tables, self._computer.index
+        table = tables.by_chain[bytes.fromhex(result.chain)]
+        is_own = tables.last_opened.get((index, table.game), table) is table
+        if table.game in self._accepted_games:
+            decisions.allow(Decision(Fact.CONFIRMED, result.id))
+        elif not (is_own or result.state in UNCOUNTED or result.chain in self._confirmed_tables):
+            decisions.fail(f"counts table {table.number} in place of its own, unasked")
+        decisions.check(Fact.CONFIRMED, result.id, shown=result.state == "confirmed")
+        if result.state != "confirmed":  # It stays beside a later one that is rejected.
+            decisions.check(Fact.REJECTED, result.chain, shown=result.state == "rejected")

@@ -26,6 +26,7 @@ from node.game.params import JoinRule
 from node.game.registry import valid_rules
 from node.group.desk import WAITING_MAX
 from node.group.request_queue import Pool
+from node.group.table_place import TablePlace
 from node.replica.membership import MEMBER_OPERATIONS
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
@@ -40,6 +41,8 @@ from transport.base import parse_address
 
 UNLISTED_LOOKS_MAX = 5
 """How long a waiting phone may be unlisted. After that, it has given up a silent socket."""
+STRANDED_SECONDS_MAX = 20
+"""How long a phone may stay with a computer that cannot serve it, if one of its fallbacks can."""
 IMPOSTOR_SECONDS_MAX = 4
 """How long a stranger asks under a guest's name, which becomes free if the guest is removed."""
 
@@ -90,6 +93,7 @@ class PhoneGuest:
             async with trio.open_nursery() as nursery:
                 self._page = nursery.cancel_scope
                 nursery.start_soon(self._screen.run, phone)
+                nursery.start_soon(self._watch_service, phone)
                 await self._play(phone)
                 qr_code = self.friend.qr_code.value
                 nursery.cancel_scope.cancel()
@@ -107,6 +111,35 @@ class PhoneGuest:
                 return
             if party.is_playing and not party.is_distracted(self.host):
                 await self._take_turn(phone)
+
+    async def _watch_service(self, phone: Phone) -> None:
+        """Check that the phone leaves a computer that cannot serve it."""
+        waited: dict[str, int] = {}  # The seconds for which each fallback has been the better one.
+        while True:
+            await trio.sleep(1)
+            shown = (
+                phone.document and self._party.tables.by_chain[bytes.fromhex(phone.view["chain"])]
+            )
+            if not shown or phone.view["ended"] or self._game_at(phone.server):
+                waited = {}
+                continue
+            better = (each for each in phone.fallbacks if self._game_at(each) == shown.game)
+            waited = {address: waited.get(address, 0) + 1 for address in better}
+            for address in (each for each in waited if waited[each] > STRANDED_SECONDS_MAX):
+                self._fail(f"stays at {phone.server}, although only {address} can serve it")
+
+    def _game_at(self, address: str) -> bytes:
+        """Return the id of the game that the guest can play through a guest server, or b""."""
+        party, index = self._party, host_at(parse_address(address).host)
+        computer, is_cut = party.computers[index], {self.host, index} in map(set, party.cuts())
+        runtime, place = computer.runtime, computer.place
+        if is_cut or computer.process.blocked_until_us or runtime is None:
+            return b""
+        is_serving = isinstance(place, TablePlace) and place.is_live and place.group.serves_phones
+        is_member = any(
+            m.identity == self.identity for m in runtime.replica.final.membership.guests()
+        )
+        return party.tables.of(runtime).game if is_serving and is_member else b""
 
     def close_page(self) -> None:
         """Close the page, which forgets all but the guest's key."""

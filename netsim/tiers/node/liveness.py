@@ -4,6 +4,7 @@ Each function returns a violation's message if its condition does not hold yet, 
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import permutations
 
 from consensus.crypto.signing import key_id
 from netsim.checkers.consent import person_of
@@ -17,7 +18,7 @@ from netsim.tiers.node.players import Player
 from netsim.tiers.node.tables import ObservedTable
 from node.control.requests import GetStandings
 from node.errors import OperatorError
-from node.results.report import StandingsReport
+from node.results.report import UNCOUNTED, StandingsReport
 from node.runtime.runtime import ProtocolRuntime
 from node.web.api.requests import GetReport
 
@@ -82,14 +83,17 @@ class Recovery:
         return next(self._find_needless_splits(), "")
 
     def _find_needless_splits(self) -> Iterator[str]:
-        """Describe each lone node that is near a table which it has not left (PROTOCOL 15.5)."""
+        """Describe each node that is near a table with which it could unite (PROTOCOL 15.5)."""
         parts = self._parts() if "offer" in self._scenario.workload.buttons else {}
-        for players in parts.values():
-            alone, *company = (player.computer.index for player in players)
-            for table, others in () if company else parts.items():
-                is_near = any(self._lan.is_shared_by(alone, p.computer.index) for p in others)
-                if is_near and alone not in table.visitors and not table.has_ended:
-                    yield f"split: node {alone} plays alone instead of at table {table.number}"
+        for (own, players), (table, others) in permutations(parts.items(), 2):
+            host, *company = (player.computer.index for player in players)
+            is_near = any(self._lan.is_shared_by(host, each.computer.index) for each in others)
+            if table.has_ended or not is_near:
+                continue
+            if own.game == table.game and not own.has_ended:
+                yield f"split: tables {own.number} and {table.number} play the same game"
+            elif not (company or (host, table.game) in self._tables.last_opened):
+                yield f"split: node {host} plays alone instead of at table {table.number}"
 
     async def find_problem_at_rest(self) -> str:
         """Check that the tables are idle, and that phones and standings are up to date.
@@ -144,7 +148,7 @@ class Recovery:
         required = {
             table: max(table.stored_height(host) for host in hosts if host in table.visitors)
             for table in self._tables
-            if any(host in table.visitors for host in hosts)
+            if any(self._tables.last_opened.get((host, table.game)) is table for host in hosts)
         }
         totals = []
         for host, player in zip(hosts, players, strict=True):
@@ -153,15 +157,20 @@ class Recovery:
                 heights = await self._audit(player, report)
             except InvariantViolationError as error:
                 raise InvariantViolationError(f"standings: node {host} shows {error}") from None
+            counted = {table.game: table for table in heights}
             for table, height in required.items():
                 is_in_group = table.table.descriptor.group.hex() == report.group.id
                 has_rolled = any(each <= height for each in table.roll_heights)
-                if is_in_group and has_rolled and heights.get(table, 0) < height:
+                chosen = counted.get(table.game, table)
+                blocks = chosen.blocks[: heights.get(chosen, 0)]
+                is_behind = len(blocks) < height and blocks == table.blocks[: len(blocks)]
+                if is_in_group and has_rolled and is_behind:
                     return (
-                        f"node {host} counts table {table.number} up to block "
-                        f"{heights.get(table, 0)}, but a node at its table has block {height}"
+                        f"node {host} counts table {chosen.number} up to block "
+                        f"{len(blocks)}, but a node at its table has block {height} of "
+                        f"table {table.number}"
                     )
-            totals.append((_nets(report), report.history.bank, report.history.on_hold))
+            totals.append(_totals(report))
             if totals[-1] != totals[0]:
                 return f"node {hosts[0]} has {totals[0]}, but node {host} has {totals[-1]}"
         return ""
@@ -170,7 +179,7 @@ class Recovery:
         """Check a node's standings against the ledgers, and return each table's counted height."""
         computer, runtime = player.computer, player.computer.runtime
         games, heights = [], {}
-        for last in report.results:
+        for last in (each for each in report.results if each.state not in UNCOUNTED):
             shown = await computer.call(GetStandings(result=last.chain))
             page = await computer.call(GetReport(result=last.chain))
             is_same = report.results == shown.results == page.standings.results
@@ -186,8 +195,8 @@ class Recovery:
                 if page.charts is not None:
                     game.check_charts(page.charts)
             games.append(game)
-            for ledger in (table.ledger for table in game.tables):
-                heights[self._tables.by_chain[ledger.chain_id]] = ledger.height
+            heights[self._tables.by_chain[game.table.ledger.chain_id]] = game.table.ledger.height
+        expect("the number of games", len(games), len({table.game for table in heights}))
         check_group(report.history, games)
         return heights
 
@@ -200,5 +209,11 @@ def keeps_out(runtime: ProtocolRuntime, identity: bytes) -> bool:
     return membership.is_removed(slot)
 
 
-def _nets(report: StandingsReport) -> dict[str, int]:
-    return {row.name: row.net for row in report.history.players if row.net}
+def _totals(report: StandingsReport) -> object:
+    """Return what all must agree on. Each half keeps its own chips of a disputed match."""
+    history = report.history
+    wins = {row.name: row.wins for row in history.players if row.wins}
+    if any(result.no_winner == "disputed" for result in report.results):
+        return wins
+    nets = {row.name: row.net for row in history.players if row.net}
+    return wins, nets, history.bank, history.on_hold

@@ -2,7 +2,7 @@
 
 import math
 import random
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any
 
@@ -45,6 +45,8 @@ class Press(msgspec.Struct, frozen=True):
         decides: What it decides for good.
         founds: The table to which it agrees.
         follows: The people with whom it asks for a seat.
+        discards: Its screen says that joining them discards the player's own rolls.
+        counts: The id of a table whose game may now count although it went on without the player.
         variants: The other buttons that it counts as.
     """
 
@@ -55,6 +57,8 @@ class Press(msgspec.Struct, frozen=True):
     founds: Founding | None = None
     follows: Sequence[str] = ()
     variants: Sequence[str] = ()
+    discards: bool = False
+    counts: str = ""
 
 
 @dataclass(slots=True, kw_only=True)
@@ -62,6 +66,7 @@ class Party:
     """What the people of a run know and want together, as friends in one room would.
 
     Attributes:
+        cuts: Returns the pairs of hosts between which the network is cut now.
         links: The latest invite on each computer's screen, by node number.
         codes_used: The secrets with which each guest has asked for a seat, by nickname.
         is_playing: False once the players should stop betting, so that the table becomes idle.
@@ -75,6 +80,7 @@ class Party:
     scenario: s.Scenario
     tables: ObservedTables
     computers: Sequence[Computer]
+    cuts: Callable[[], Sequence[tuple[int, int]]]
     links: dict[int, str] = field(default_factory=dict)
     codes_used: dict[str, set[str]] = field(default_factory=dict)
     is_playing: bool = True

@@ -89,7 +89,8 @@ class Player:
         Raises `OperatorError` if a request is refused.
         """
         report = await self._watch.read_standings()
-        for result in (each for each in report.results if each.state in {"waiting", "rejected"}):
+        undisputed = (each for each in report.results if each.no_winner != "disputed")
+        for result in (each for each in undisputed if each.state in {"waiting", "rejected"}):
             await self._press(buttons.decide_result(result, counts=True))
             return await self.standings()
         return report
@@ -163,6 +164,7 @@ class Player:
         if press.founds is not None:
             self._consents.found(press.founds)
         self._consents.follow(press.follows)
+        self._consents.may_discard |= press.discards
         # An operation at a stalled table gets no reply, and the screen has other buttons.
         may_stall = isinstance(press.request, SubmitOperations | control.RemovePlayer)
         with trio.move_on_after(SETTLE_SECONDS if may_stall else math.inf):
@@ -307,6 +309,8 @@ class Player:
         self.has_looked, self._has_left = True, False
         if view.me < 0 or view.own.removed:
             return None
+        if view.offer is not None:  # The others' result is arriving, and must not count yet.
+            await self._watch.read_standings()
         if party.has_whim("reject-result", buttons.SOMETIMES, self._rng):
             return await self._choose_result(counts=self._rng.random() < 1 / 2)
         return (
@@ -396,14 +400,16 @@ class Player:
             return buttons.LEAVE
         rejoin = None
         if view.offer is not None and not view.offer.is_asking and "offer" in allowed:
-            request = control.NextGame(shown=game.shown)
-            rejoin = Press("offer", "Rejoin", request, follows=view.offer.names)
+            rejoin = buttons.accept(view, view.offer)
         if view.offer is not None and not game.has_agreed:
             return rejoin
         is_suggested = game.has_agreed or (
             "play-again" in allowed if view.ended else game.text and "continue" in allowed
         )
         if game.is_checking or not (game.is_possible and is_suggested):
+            return None
+        is_first = game.is_roll_held and not (game.has_agreed or game.offer)
+        if is_first and not self._has_lost_patience(view.chain, "the holder of the roll"):
             return None
         without = game.without
         if game.has_agreed and not game.must_confirm:

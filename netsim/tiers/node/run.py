@@ -55,6 +55,7 @@ from netsim.tiers.faults import (
 )
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
 from netsim.tiers.node.computer import Computer
+from netsim.tiers.node.group_messages import GroupMessages
 from netsim.tiers.node.guests import PhoneGuest, crash_gate
 from netsim.tiers.node.liveness import Recovery, keeps_out
 from netsim.tiers.node.pace import check_pace
@@ -125,7 +126,9 @@ class NodeTierRun(TableRun):
         self._skews: list[VersionSkew] = []
         self._scope = trio.CancelScope()
         self.tables = ObservedTables(self, self._describe_hosts(names), self._fail)
-        party = self.party = Party(scenario=scenario, tables=self.tables, computers=self.computers)
+        party = self.party = Party(
+            scenario=scenario, tables=self.tables, computers=self.computers, cuts=self._model.cuts
+        )
         self._players = [
             Player(party, node, self._make_behavior(node.index)) for node in self.computers
         ]
@@ -239,6 +242,7 @@ class NodeTierRun(TableRun):
             self.network.patch_udp(),
             simulated_syncs(),
             self._lan.installed(),
+            GroupMessages(self.party).installed(),
             self.relays.brokers.installed(),
             # A node only logs a bug in the handler of a request or a link, and keeps running.
             patch.object(logging.Logger, "exception", fail),

@@ -24,6 +24,7 @@ from netsim.tiers.node.tables import ObservedTable, ObservedTables
 from node.control.requests import GetStandings
 from node.errors import OperatorError
 from node.results.game_report import GameReport
+from node.results.report import UNCOUNTED
 from node.watched import Watched
 from node.web.api.requests import GetReport
 from node.web.http.channel import text_of
@@ -118,7 +119,10 @@ class _Screen:
         standings = report.standings
         heights = {part.result.chain: part.result.height for part in standings.tables}
         is_current = heights.get(table.table.chain_id.hex(), 0) >= height
-        require(is_current, f"a result without block {height}")
+        is_replaced = (
+            standings.result.state == "confirmed" and table.table.chain_id.hex() not in heights
+        )
+        require(is_current or is_replaced, f"a result without block {height}")
         if [part.result for part in standings.tables] != [p.result for p in whole.standings.tables]:
             return  # The table has moved on between an excerpt and the whole report.
         parts = [self._tables.count(part, table, height) for part in whole.standings.tables]
@@ -165,7 +169,7 @@ class OwnerScreen(_Screen):
     async def _check_home(self, group: HomeGroup) -> None:
         computer, count = self._computer, self._tables.count
         report = await computer.call(GetStandings(group.id))
-        counted = (each for each in report.results if each.state not in {"waiting", "rejected"})
+        counted = (each for each in report.results if each.state not in UNCOUNTED)
         reports = [await computer.call(GetStandings(group.id, each.id)) for each in counted]
         if reports and computer.screen and group in computer.screen.groups:
             games = [CountedGame([*map(count, each.tables)], each.game) for each in reports]

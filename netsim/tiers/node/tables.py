@@ -13,6 +13,7 @@ import msgspec
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, verify
+from consensus.encoding import decode_as, encode
 from consensus.protocol.effects import (
     BlockLogged,
     CertificateLogged,
@@ -26,14 +27,16 @@ from consensus.protocol.effects import (
     Send,
     VoteLogged,
 )
-from consensus.protocol.messages import Body, Header, VoteKind
+from consensus.protocol.messages import Body, FrameType, Header, VoteKind, block_hash
+from consensus.vss.reveal import RevealPayload
 from netsim.checkers.accounting import AccountingChecker
-from netsim.checkers.blocks import GameBlock, MoveHeader
+from netsim.checkers.blocks import GameBlock
 from netsim.checkers.consent import Consents
 from netsim.checkers.custom import InvariantMonitor, TableView
 from netsim.checkers.decisions import Decisions
 from netsim.checkers.durability import check_recovered
-from netsim.checkers.invariants import Invariants, InvariantViolationError
+from netsim.checkers.invariants import Invariants, InvariantViolationError, envelope_in
+from netsim.checkers.moves import MoveChecker, Successor
 from netsim.checkers.screens.page import PageChecker
 from netsim.checkers.screens.record import TableRecord
 from netsim.checkers.screens.sizes import SMALL_SIZES, Sizes
@@ -47,10 +50,12 @@ from node.game.params import GameParams, JoinRule
 from node.game.receipts import BlockResult
 from node.game.registry import valid_rules
 from node.group.desk import verified_applicant
-from node.replica.effects import BlockExecuted, PeerId, ReplicaEffect
+from node.replica.effects import BlockExecuted, DiceRevealed, PeerId, ReplicaEffect
+from node.replica.genesis import Descriptor
 from node.replica.membership import Admit, Remove, request_id
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
+from node.replica.state import ChainState
 from node.results.report import GameTable
 from node.runtime.runtime import ProtocolRuntime
 from node.storage import store
@@ -101,6 +106,8 @@ class ObservedTable:
         lineage: The whole game up to this table's newest final block.
         earlier: The table whose game this one continues.
         roll_heights: For each roll of the game, the height of the block that settled it.
+        heard_ms: By host, when it has received frames from each slot, since it opened the table.
+            Its own slot has the time of that opening.
         pipelined_height: That of the highest block that was stored before its parent was final.
         has_finale: True once a roll could have ended its match.
         has_podium: True once its match has been played to the end.
@@ -111,6 +118,7 @@ class ObservedTable:
     lineage: Lineage
     earlier: "ObservedTable | None"
     invariants: Invariants
+    moves: MoveChecker
     ledger: AccountingChecker
     record: TableRecord
     pages: PageChecker
@@ -122,6 +130,7 @@ class ObservedTable:
     visitors: dict[int, bool] = field(default_factory=dict)
     notarized: NotarizedBlocks = field(default_factory=NotarizedBlocks)
     roll_heights: list[int] = field(default_factory=list)
+    heard_ms: dict[int, dict[int, list[int]]] = field(default_factory=dict)
     pipelined_height: int = 0
     has_ended: bool = False
     has_finale: bool = False
@@ -141,6 +150,18 @@ class ObservedTable:
     def game(self) -> bytes:
         """The chain id of the first table of its game."""
         return self.lineage.first.chain_id
+
+    @property
+    def origin(self) -> ChainState:
+        """The state of the earlier table from which this one continues the game."""
+        assert self.earlier is not None, "a new game has no origin"
+        return self.earlier.notarized.states[self.table.descriptor.origins[-1].block]
+
+    @property
+    def founders(self) -> list[int]:
+        """The slots of the computers that have signed the table."""
+        keys = [member.identity for member in self.table.descriptor.members]
+        return [slot for slot, key in enumerate(self.ledger.identities) if key in keys]
 
     def post(self, block: GameBlock) -> None:
         """Check the next block of `lineage` against the ledger."""
@@ -180,6 +201,8 @@ class ObservedTables:
         self.hosts, self.log, self.trace, self.now_ms = hosts, run.log, run.trace, run.now_ms
         self.capture = FrameCapture(run.trace, run.now_ms) if run.trace.keep else None
         self.sizes = SMALL_SIZES if run.scenario.limits.small_screens else Sizes()
+        self.last_opened: dict[tuple[int, bytes], ObservedTable] = {}
+        """For each host and game, the table at which the host was last."""
         self._invariants, self._fail = run.registry.invariants, fail
 
     def __iter__(self) -> Iterator[ObservedTable]:
@@ -208,15 +231,52 @@ class ObservedTables:
     def observe(self, host: int, runtime: ProtocolRuntime) -> "NodeObserver":
         """Note that a node opens a table, and return the observer of its event loop."""
         chain_id, descriptor = runtime.table.chain_id, runtime.table.descriptor
+        self.note_signature(host, descriptor)
         table = self.by_chain.get(chain_id) or self._add(runtime.table)
         self.hosts.decisions[host].group = descriptor.group.hex()
-        if host not in table.visitors:
-            present = [self.hosts.names[visitor] for visitor in table.visitors]
-            table.visitors[host] = self.hosts.consents[host].use(descriptor, present)
+        previous = self.last_opened.get((host, table.game))
+        if previous is not table:
+            with self.checking(table):
+                self._check_arrival(host, table, previous, runtime.replica.final)
+            self.last_opened[host, table.game] = table
         self.trace.note(self.now_ms(), host, "table", f"opens table {table.number}")
         observer = NodeObserver(self, table, host, runtime)
         observer.on_start()
         return observer
+
+    def _check_arrival(
+        self, host: int, table: ObservedTable, previous: ObservedTable | None, state: ChainState
+    ) -> None:
+        """Check that a node may open `table` with `state`. `previous` has the same game."""
+        consents, is_return = self.hosts.consents[host], host in table.visitors
+        present, may_discard = [self.hosts.names[n] for n in table.visitors], consents.may_discard
+        table.visitors[host] = consents.use(table.table.descriptor, present, is_return=is_return)
+        if previous is None:
+            return
+        if not table.visitors[host]:
+            raise InvariantViolationError(f"consent: node {host} changes its validators, unasked")
+        own = previous.blocks[: previous.stored_height(host)]
+        if previous.has_podium and own == previous.blocks and not table.has_ended:
+            raise InvariantViolationError(f"reopened: node {host} plays on in a finished match")
+        if own != table.blocks[: len(own)]:
+            self.trace.count("discarded_branches")
+            if not may_discard:
+                raise InvariantViolationError(
+                    f"lost-bet: node {host} discards block {len(own)} of table {previous.number}, "
+                    "and had not said so"
+                )
+        if is_return:
+            validators = state.membership.validator_slots
+            table.moves.on_return(table.hosts.index(host), validators, has_clicked=True)
+
+    def note_signature(self, host: int, descriptor: Descriptor) -> None:
+        """Check that `host` may sign a table, if it is a founder and the table continues a game."""
+        consents = self.hosts.consents[host]
+        founders = (self.hosts.numbers[member.identity] for member in descriptor.members)
+        if descriptor.origins and host in founders and descriptor not in consents.signed:
+            with self.checking(earlier := self.by_chain[descriptor.origins[-1].chain_id]):
+                consents.sign(descriptor)
+                earlier.moves.on_signature(earlier.hosts.index(host))
 
     def _add(self, table: Table) -> ObservedTable:
         chain_id, descriptor, equivocators = table.chain_id, table.descriptor, list[int]()
@@ -232,6 +292,7 @@ class ObservedTables:
             table=table,
             lineage=lineage,
             earlier=earlier,
+            moves=MoveChecker(lineage.blocks),
             invariants=Invariants(
                 table.validators(), chain_id, verify, hosts=validators,
                 byzantine=equivocators, start_height=descriptor.start_height,
@@ -253,7 +314,33 @@ class ObservedTables:
             self._check_terms(table)
             if earlier is None:
                 self._check_stacks(table)
+        if earlier is not None:
+            with self.checking(earlier):
+                self._check_move(observed, earlier)
         return observed
+
+    def _check_move(self, table: ObservedTable, earlier: ObservedTable) -> None:
+        descriptor, origin, (*kept, move) = table.table.descriptor, table.origin, table.blocks
+        settled = {roll.session for roll in move.result.rolls}
+        rethrown = [
+            roll.close_hash or descriptor.origins[-1].block
+            for roll in origin.beacon.pending
+            if settled.isdisjoint(origin.closed[roll.roll])
+        ]
+        hosts = {slot: self.hosts.numbers[table.ledger.identities[slot]] for slot in table.founders}
+        clicks = {slot: self.hosts.consents[n].signed.get(descriptor) for slot, n in hosts.items()}
+        self.log.count("moves")
+        self.trace.count("moves_from_notarized", len(kept) > len(earlier.blocks))
+        self.trace.count("moves_settling_rolls", bool(settled))
+        self.trace.count("moves_carrying_rolls", bool(rethrown))
+        successor = Successor(
+            blocks=kept,
+            validators=origin.membership.validator_slots,
+            founders=table.founders,
+            unwarned=[slot for slot, click in clicks.items() if not (click and click.warns)],
+            rethrown=rethrown,
+        )
+        earlier.moves.on_successor(successor)
 
     def _check_terms(self, table: Table) -> None:
         """Check a new table's rules and its game (PROTOCOL 15.1)."""
@@ -296,7 +383,15 @@ class ObservedTables:
         has_ended = part.result.status == "ended"
         if has_ended or height == table.ledger.height:
             expect(f"whether the game has ended {where}", has_ended, table.has_ended)
+        if is_disputed := part.result.no_winner == "disputed":
+            rivals = (each for each in self if each.game == table.game and each is not table)
+            size = len(table.blocks[-1].validators)
+            has_rival = any(each.has_podium and len(each.visitors) >= size for each in rivals)
+            expect(f"whether as many have finished another branch {where}", True, has_rival)
+        hands = table.record.params.hands
+        is_finished = has_ended and ledger.position().hand > hands
         return CountedTable(
+            gives_win=not hands or (is_finished and not is_disputed),
             ledger=ledger,
             nets=dict(zip(table.names, part.nets, strict=False)),
             rolls=[roll for _, _, result, _ in blocks for roll in result.rolls],
@@ -332,6 +427,7 @@ class NodeObserver:
         self._is_honest = host not in tables.hosts.faulty
         self._follow_members()
         self._slot = table.hosts.index(host)
+        table.heard_ms[host] = defaultdict(list, {self._slot: [self._now_ms()]})
         identity, _ = runtime.book.members[self._slot]
         table.invariants.players[key_id(identity)] = self._slot
 
@@ -355,7 +451,7 @@ class NodeObserver:
         with self._tables.checking(table):
             is_at_start = replica.final.height == table.start_height
             if is_at_start and table.earlier is not None:
-                self._check_start(table.earlier)
+                self._check_start()
             if table.has_ended and is_at_start and not table.roll_heights:
                 invariants.replace_disk(self._slot, ())  # Home deletes a game without a roll.
                 table.journals.pop(self._host, None)
@@ -366,13 +462,11 @@ class NodeObserver:
             invariants.check_restart(self._slot, replica.engine.final.height, replica.final.root)
             invariants.set_reported_height(self._slot, replica.final.height)
 
-    def _check_start(self, earlier: ObservedTable) -> None:
+    def _check_start(self) -> None:
         table, start = self._table, self._runtime.replica.final
-        origin = earlier.notarized.states[table.table.descriptor.origins[-1].block]
-        move, _, _, validators = table.blocks[table.start_height - 1]
-        assert isinstance(move, MoveHeader), "a continued table begins with a move"
-        check_absent(start, origin, move.founders)
-        check_start(start, table.ledger_at(table.start_height), origin)
+        validators = table.blocks[table.start_height - 1].validators
+        check_absent(start, table.origin, table.founders)
+        check_start(start, table.ledger_at(table.start_height), table.origin)
         expect("carried: the validators", [*start.membership.validator_slots], validators)
 
     def on_recovered(self, recovered: Recovered) -> None:
@@ -387,6 +481,21 @@ class NodeObserver:
         if self._is_honest:
             with self._tables.checking(self._table):
                 self._table.invariants.observe(self._slot, send)
+                self._check_has_not_left(send.frame)
+
+    def _check_has_not_left(self, frame: bytes) -> None:
+        moves, validators = (
+            self._table.moves,
+            self._runtime.replica.final.membership.validator_slots,
+        )
+        moves.on_return(self._slot, validators, has_clicked=False)
+        if frame[0] in {FrameType.VOTE, FrameType.PROPOSAL, FrameType.CERTIFICATE}:
+            moves.on_vote(self._slot)
+        elif frame[0] in {FrameType.REVEAL, FrameType.REVEAL_PATHS}:
+            envelope = envelope_in(frame)
+            reveal = decode_as(envelope.payload, RevealPayload)
+            if self._table.invariants.host_of(reveal.epoch, envelope.kid) == self._slot:
+                moves.on_share(self._slot, reveal.close_hash)
 
     def on_submit(self, operations: Sequence[AnyOperation]) -> None:
         """Check that the node's votes on who plays follow from its player's decisions."""
@@ -412,7 +521,9 @@ class NodeObserver:
         decisions.check_admission(applicant.nickname, needs_click=not walks_in)
 
     def on_receive(self, frames: Sequence[tuple[PeerId, bytes]]) -> None:
-        """Trace the frames that have arrived, each with the slot of its sender."""
+        """Note the frames that have arrived, each with the slot of its sender."""
+        for sender, _ in frames:
+            self._table.heard_ms[self._host][sender].append(self._now_ms())
         if (capture := self._tables.capture) is not None:
             self._follow_members()
             for sender, data in frames:
@@ -448,6 +559,8 @@ class NodeObserver:
                         table.record.executed[self._host].add(height)
                         if height > table.ledger.height:
                             self._post_block(self._block.header, self._block.body, result)
+                    case DiceRevealed(height=height) if self._is_honest:
+                        table.moves.on_dice(block_hash(encode(table.blocks[height - 1].header)))
                     case Halt():
                         table.invariants.observe(self._slot, effect)
                     case _:
@@ -462,6 +575,7 @@ class NodeObserver:
         validators = [slot for slot, _ in table.invariants.keys_at(header.epoch)]
         table.lineage.blocks.append(GameBlock(header, body, result, validators))
         table.post(table.blocks[-1])
+        table.moves.check_blocks()
         if final.height == header.height:
             table.ledger.compare_state(self._slot, final)
             self._trace.note_convictions(now_ms, final.membership)

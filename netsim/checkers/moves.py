@@ -1,0 +1,114 @@
+"""The invariants `left`, `rethrown` and `lost-bet`: a move breaks no promise (PROTOCOL 15.6).
+
+Computers are numbered by member slot. The checks raise `InvariantViolationError`.
+"""
+
+from collections import defaultdict
+from collections.abc import Collection, Sequence
+
+import msgspec
+
+from netsim.checkers.blocks import GameBlock
+from netsim.checkers.invariants import InvariantViolationError, quorum_of
+
+
+class Successor(msgspec.Struct, frozen=True, kw_only=True):
+    """A table that continues the game of another.
+
+    Attributes:
+        blocks: The blocks of the game that it has kept, without the move.
+        validators: Those of the earlier table after these blocks.
+        founders: The computers that have signed it.
+        unwarned: Those among them whose player was not told that bets may be lost.
+        rethrown: For each closed roll that it throws anew, the hash of the block that closed it.
+    """
+
+    blocks: Sequence[GameBlock]
+    validators: Sequence[int]
+    founders: Collection[int]
+    unwarned: Sequence[int]
+    rethrown: Sequence[bytes]
+
+
+class MoveChecker:
+    """Follows what happens at one table once computers begin to leave it for a successor."""
+
+    def __init__(self, final_blocks: Sequence[GameBlock]) -> None:
+        """Check against `final_blocks`, the game from height 1, which the caller extends."""
+        self._final_blocks = final_blocks
+        self._successors: list[Successor] = []
+        self._signers: set[int] = set()
+        self._revealers = defaultdict[bytes, set[int]](set)  # By the hash of the closing block.
+        self._known_rolls: set[bytes] = set()
+
+    def on_signature(self, host: int) -> None:
+        """Note that a computer's signature of a successor has left it."""
+        self._signers.add(host)
+
+    def on_return(self, host: int, validators: Sequence[int], *, has_clicked: bool) -> None:
+        """Note that a computer takes part again. That is never allowed if its vote is needed.
+
+        Without a click, a quorum of the others must have stayed, so its silence protects nobody.
+        """
+        gone = {host} if has_clicked else self._signers
+        if sum(slot not in gone for slot in validators) >= quorum_of(len(validators)):
+            self._signers.discard(host)
+
+    def on_successor(self, successor: Successor) -> None:
+        """Check a successor that a node has opened."""
+        self._successors.append(successor)
+        self._check_rolls()
+        self.check_blocks()
+
+    def on_vote(self, host: int) -> None:
+        """Check that a computer may send a vote."""
+        if host in self._signers:
+            raise InvariantViolationError(f"left: host {host} votes after signing a successor")
+
+    def on_share(self, host: int, close_hash: bytes) -> None:
+        """Check that a computer may release its share of a roll."""
+        if host in self._signers and host not in self._revealers[close_hash]:
+            raise InvariantViolationError(
+                f"left: host {host} releases a share after signing a successor"
+            )
+        self._revealers[close_hash].add(host)
+        self._check_rolls()
+
+    def on_dice(self, close_hash: bytes) -> None:
+        """Note that some computer knows the dice of a roll."""
+        self._known_rolls.add(close_hash)
+        self._check_rolls()
+
+    def _check_rolls(self) -> None:
+        """The absent may pool their shares, and may have received every share that was sent."""
+        for successor in self._successors:
+            absent = {*successor.validators}.difference(successor.founders)
+            for roll in successor.rethrown:
+                shares = len(absent | self._revealers[roll])
+                if roll in self._known_rolls or shares >= quorum_of(len(successor.validators)):
+                    raise InvariantViolationError(
+                        f"rethrown: the roll that was pending at block {len(successor.blocks)} is "
+                        "thrown at a new table, although somebody can know its dice"
+                    )
+
+    def _lost_blocks(self, successor: Successor) -> list[int]:
+        return [
+            index + 1
+            for index, block in enumerate(self._final_blocks)
+            if block not in successor.blocks[index : index + 1]
+        ]
+
+    def check_blocks(self) -> None:
+        """Check that each successor has all final blocks, unless it may lack some and said so."""
+        for successor in self._successors:
+            if not (lost := self._lost_blocks(successor)):
+                continue
+            count = len(successor.validators)
+            remaining = sum(slot in successor.founders for slot in successor.validators)
+            problem = f"lost-bet: a new table lacks the final block {lost[0]}"
+            if remaining > 2 * (count - quorum_of(count)):
+                raise InvariantViolationError(
+                    f"{problem}, although {remaining} of {count} validators have founded it"
+                )
+            for host in successor.unwarned:
+                raise InvariantViolationError(f"{problem}, and host {host} had not said so")

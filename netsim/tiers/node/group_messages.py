@@ -1,0 +1,73 @@
+"""Shows the checkers the signatures and dice shares that leave a node outside consensus."""
+
+from collections.abc import Iterator
+from contextlib import contextmanager
+from unittest.mock import patch
+
+from consensus.crypto.signing import parse_envelope
+from consensus.encoding import decode_as
+from netsim.model.virtual_sockets import HOST
+from netsim.tiers.node.party import Party
+from node.group import peers
+from node.group.presence import Presence, presence_frame
+from node.replica.genesis import Descriptor, chain_id_of
+from node.results.evidence import ResultEvidence
+from node.results.result_exchange import ResultExchange
+from node.results.summary import Result
+from node.storage.table_file import Accept
+
+
+class GroupMessages:
+    """Reads the presences that the computers of a party send, and the results that they offer."""
+
+    def __init__(self, party: Party) -> None:
+        self._tables, self._computers = party.tables, party.computers
+        self._drafts: dict[bytes, Descriptor] = {}
+        self._offered: set[tuple[int, Result]] = set()
+
+    @contextmanager
+    def installed(self) -> Iterator[None]:
+        """Read the messages within this context."""
+        supplied = ResultExchange.supplied
+
+        def encode_presence(presence: Presence) -> bytes:
+            if self._computers[HOST.get()].is_running:
+                self._read_presence(HOST.get(), presence)
+            return presence_frame(presence)
+
+        def supply(exchange: ResultExchange, peer: bytes) -> list[Result]:
+            host, results = HOST.get(), supplied(exchange, peer)
+            for result in results:
+                if self._computers[host].is_running and (host, result) not in self._offered:
+                    self._offered.add((host, result))
+                    self._read_result(host, result)
+            return results
+
+        with (
+            patch.object(peers, "presence_frame", encode_presence),
+            patch.object(ResultExchange, "supplied", supply),
+        ):
+            yield
+
+    def _read_presence(self, host: int, presence: Presence) -> None:
+        for consent in presence.consent:
+            self._drafts |= {chain_id_of(draft): draft for draft in consent.draft}
+            if consent.accept:
+                chain_id = decode_as(parse_envelope(consent.accept).payload, Accept).chain_id
+                self._tables.note_signature(host, self._drafts[chain_id])
+        for signed in presence.table:
+            self._tables.note_signature(host, signed.descriptor)
+
+    def _read_result(self, host: int, result: Result) -> None:
+        if not result.evidence or not (table := self._tables.by_chain.get(result.summary.chain_id)):
+            return
+        evidence = decode_as(result.evidence, ResultEvidence)
+        epoch, invariants = len(evidence.epochs), table.invariants
+        with self._tables.checking(table):
+            for known in evidence.shares:
+                if known.settle:
+                    table.moves.on_dice(known.close_hash)
+                holders = [invariants.host_of(epoch, parse_envelope(r).kid) for r in known.reveals]
+                holders += (invariants.keys_at(epoch)[share.holder][0] for share in known.proven)
+                if host in table.hosts and (slot := table.hosts.index(host)) in holders:
+                    table.moves.on_share(slot, known.close_hash)
