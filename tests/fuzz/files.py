@@ -207,7 +207,11 @@ def _feed_checkpoint(data: bytes, sandbox: Sandbox) -> bool:
         return False
     setup = replace(game.replicas[0].setup, chain_id=table.chain_id, start=table.start)
     Replica(setup).start(game.network.clock(0))
-    return _run_command("verify", "--data", write_data_dir(sandbox.directory / "data", table)) == 0
+    data_dir = write_data_dir(sandbox.directory / "data", table)
+    _run_command("status", "--roll", 1, "--data", data_dir)
+    if _run_command("prove", "--roll", 1, "--data", data_dir, "--out", data_dir / "proof") == 0:
+        assert _run_command("verify", data_dir / "proof", "--data", data_dir) == 0
+    return _run_command("verify", "--data", data_dir) == 0
 
 
 def _result_seeds() -> Iterator[bytes]:

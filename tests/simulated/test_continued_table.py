@@ -62,4 +62,4 @@ def test_recording_is_replayed_with_pseudonyms_also_for_the_absent_player(tmp_pa
     assert last.playback.replica.final.root == game.replicas[BEN].final.root
     content = b"".join(part.content() for run in source.runs() for part in run.recorded.segments)
     assert b"anna" not in content
-    assert KEYS[ANNA].identity.public_key not in content
+    assert bytes(KEYS[ANNA].identity.public_key) not in content
