@@ -161,7 +161,7 @@ class OtherTables:
                     offers.append(self._for_same_game(offer, meeting))
                 elif meeting.is_rival:
                     rivals.add(self._known_name(identity))
-            elif is_wanted and other.is_live and self._may_change_game(other.chain_id):
+            elif is_wanted and other.is_live and self._may_change_game(other):
                 offers.append(self._for_other_game(offer, own, other))
         self._offers = sorted(offers, key=_preference, reverse=True)
         split = Text("warning_split", {"names": tuple(sorted(rivals)), "count": len(rivals)})
@@ -175,8 +175,9 @@ class OtherTables:
         """Withdraw the notice of a split, because the node leaves this table."""
         self._group.notices.warn_about("split", "")
 
-    def _may_change_game(self, chain_id: bytes) -> bool:
-        return not (self._stall.has_company or self._history.has_attended(chain_id))
+    def _may_change_game(self, other: Branch) -> bool:
+        """A game that this node has played can be checked only from its own table of that game."""
+        return not (self._stall.has_company or self._history.has_played(other))
 
     def _is_still_offered(self, chosen: Offer) -> bool:
         """Return True if the inviter offers the same table, and it discards no more than shown."""

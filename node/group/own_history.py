@@ -31,9 +31,11 @@ class OwnHistory:
         self._results, self._data_dir = group.results, group.player.data_dir
         self._missed: tuple[HeldResult, Branch] | None = None
 
-    def has_attended(self, chain_id: bytes) -> bool:
-        """Return True if this node has played at a table."""
-        return self._results.own(chain_id) is not None or has_run(self._data_dir, chain_id)
+    def has_played(self, branch: Branch) -> bool:
+        """Return True if this node has been at any table of the game of `branch`."""
+        own = (held for held in self._results.held(self._group.id) if held.source == Source.OWN)
+        games = {held.summary.game for held in own}
+        return branch.game in games or has_run(self._data_dir, branch.chain_id)
 
     def may_enter(self, chain_id: bytes) -> bool:
         """Return False if this node has left a table for good."""
@@ -49,7 +51,6 @@ class OwnHistory:
 
     def check_start(self, descriptor: Descriptor, checkpoint: Checkpoint) -> None:
         """Raise `OperatorError` unless a table that starts from `checkpoint` is safe to join."""
-        limits = self._limits(descriptor)
         if has_run(self._data_dir, checkpoint.chain_id):
             root = self._data_dir.table_dir(checkpoint.chain_id).root
             with closing(open_for_reading(root)) as store:
@@ -62,6 +63,12 @@ class OwnHistory:
             founders = {member.identity for member in descriptor.members}
             if is_own and may_lose_bets(checkpoint.state.membership, founders):
                 return  # They may not know the later blocks, which the player agrees to discard.
+        identity, table = self._group.identity, self._runtime.table
+        is_sibling = all(origin.chain_id != table.chain_id for origin in descriptor.origins)
+        members = (*table.first_members(), *checkpoint.state.membership.members)
+        if is_sibling and all(member.identity != identity for member in members):
+            return  # The player came after the split, and starts anew there.
+        limits = self._limits(descriptor)
         if limits and not any(limit.allows(checkpoint.settled) for limit in limits):
             raise OperatorError(Text("rejoin_takes_chips"))
 
@@ -88,7 +95,7 @@ class OwnHistory:
             held
             for held in self._results.held(self._group.id)
             if held.summary.continues == game and witness in held.summary.validators
-            if held.source == Source.VERIFIED and not self.has_attended(held.summary.chain_id)
+            if held.source == Source.VERIFIED and not self._results.own(held.summary.chain_id)
         ]
         held = max(candidates, key=lambda held: held.rank, default=None)
         if held is None or held.decision or not held.result.evidence:

@@ -44,7 +44,7 @@ from node.network.invite_dialing import dial_inviter
 from node.replica.genesis import MEMBERS_MAX, RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
 from node.replica.membership import Membership, new_member
 from node.replica.names import TABLE_MARK, name_key, table_nickname, validate_name
-from node.results.stored_games import StoredGame, hides_address, latest_game, list_games
+from node.results.stored_games import hides_address, latest_game, list_games
 from node.storage import keystore
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir, load_internet
@@ -526,16 +526,11 @@ class Joiner(Place):
         """
         data_dir = self.group.player.data_dir
         games = list_games(data_dir, self.group.results)
-
-        def precedence(game: StoredGame) -> tuple[bool, bool, int]:
-            has_left = data_dir.table_dir(game.chain_id).superseded.exists()
-            return not has_left, game.is_current, game.time_ms
-
         for signed in presence.table if self.next_table is None else ():
             chain_id = chain_id_of(signed.descriptor)
             game_id = self.group.id, signed.descriptor.continues or chain_id
             attended = [game for game in games if game.game == game_id]
-            last = max(attended, key=precedence, default=None)
+            last = latest_game(game for game in attended if game.is_current or not game.is_left)
             is_over = last is not None and last.has_ended and last.chain_id != chain_id
             if last is not None and last.table is not None:
                 self._adopt_relays(last.table)

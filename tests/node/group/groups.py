@@ -3,16 +3,19 @@
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 from pathlib import Path
+from typing import Any
 
+import pytest
 import trio
 from msgspec.structs import replace
 
 from consensus.encoding import digest
 from node.control.control import Control
 from node.control.requests import AgreeToLobby, DecideRequest, GetInvite, NextGame, StartGame
-from node.errors import NoTableError
+from node.errors import NoTableError, OperatorError
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
 from node.group.seating import NewTable
+from node.group.stored_tables import store_new_table
 from node.lifecycle.node import AtHome, Hosting, Joining, Node, NodeOptions
 from node.lifecycle.open_table import OpenTable
 from node.network.invite import Invite, parse_invite
@@ -20,7 +23,7 @@ from node.replica.genesis import Join
 from node.replica.membership import EndGame
 from node.storage.config import Config, DataDir
 from node.storage.keystore import Keys
-from node.storage.table_file import member_of, sign_join
+from node.storage.table_file import Table, member_of, sign_join
 from node.views.lobby import LobbyView
 from node.views.table import TableView
 from tests.node.tables import HOST
@@ -204,3 +207,15 @@ def table_of(player: Player) -> OpenTable:
 
 async def code_of(player: Player) -> bytes:
     return (await player.node.place()).group.secret
+
+
+def crash_when_storing(player: Player, patch: pytest.MonkeyPatch, *, has_stored: bool) -> None:
+    """End the player's activity just before or after its next table is stored."""
+
+    def store_or_crash(data_dir: DataDir, table: Table, **options: Any) -> None:
+        if data_dir != player.data_dir or has_stored:
+            store_new_table(data_dir, table, **options)
+        if data_dir == player.data_dir:
+            raise OperatorError("the battery is empty")
+
+    patch.setattr("node.group.open_group.store_new_table", store_or_crash)

@@ -2,7 +2,6 @@
 
 import shutil
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
@@ -14,7 +13,6 @@ from node.control.requests import (
     NextGame,
     RemovePlayer,
 )
-from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import encode_params
@@ -29,10 +27,19 @@ from node.results.result_store import Source
 from node.results.stored_games import delete_files
 from node.results.summary import Status
 from node.storage.config import DataDir
-from node.storage.table_file import Table, load_table, member_of
+from node.storage.table_file import load_table, member_of
 from node.storage.watermark import SigningWatermark
 from tests.english import english
-from tests.node.group.groups import PARAMS, Player, end_game, party, player_names, start, together
+from tests.node.group.groups import (
+    PARAMS,
+    Player,
+    crash_when_storing,
+    end_game,
+    party,
+    player_names,
+    start,
+    together,
+)
 from tests.node.group.lobbies import visit
 from tests.node.nodes import submit_all, until
 from tests.node.results.stalled_tables import forge_result, withhold_reveals
@@ -256,18 +263,6 @@ async def test_strangers_table_of_the_same_name_is_another_group_or_brings_a_war
         mal.join(await ann.link())
         (request,) = (await ann.view(lambda view: view.join_requests)).join_requests
         assert (request.approved, friends(ann)) == (False, ["Bob"])
-
-
-def crash_when_storing(player: Player, patch: pytest.MonkeyPatch, *, has_stored: bool) -> None:
-    """End the player's activity just before or after its next table is stored."""
-
-    def store_or_crash(data_dir: DataDir, table: Table, **options: Any) -> None:
-        if data_dir != player.data_dir or has_stored:
-            store_new_table(data_dir, table, **options)
-        if data_dir == player.data_dir:
-            raise OperatorError("the battery is empty")
-
-    patch.setattr("node.group.open_group.store_new_table", store_or_crash)
 
 
 @pytest.mark.parametrize("has_stored", [False, True])

@@ -1,0 +1,103 @@
+"""Which table of a game is offered, and what it may take from the player (PROTOCOL 15.5)."""
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.encoding import decode_as, digest, encode
+from node.game.craps.bets import CrapsBet
+from node.game.operations import PlaceBet, Sit
+from node.group.branches import Branch, Meeting, may_go_back
+from node.group.downloads import Downloads
+from node.group.move import Move
+from node.group.presence import Chunk, Computer, Fetch, Presence
+from node.proofs.checkpoint import CheckpointProof
+from node.replica.genesis import MemberKeys, Origin, build_descriptor
+from node.replica.loss_limit import LossLimit
+from node.replica.state import ChainState
+from node.results.evidence import ResultEvidence
+from tests.node.results.stalled_tables import ResultTable
+
+KEYS = {name: bytes(digest("test", name.encode())) for name in "ABCDXY"}
+FORK = Origin(b"ABCD", 10, b"", tuple("ABCD"))
+
+
+def branch(text: str) -> Branch:
+    """Return the table "FOUNDERS STATE". The game's first table is that of ABCD."""
+    names, state = text.split()
+    members = [MemberKeys(KEYS[name], KEYS[name], KEYS[name], name) for name in names]
+    descriptor = build_descriptor("game", bytes(16), members, b"")
+    return Branch(
+        chain_id=names.encode(), dealers=tuple(names),
+        descriptor=replace(descriptor, origins=() if names == "ABCD" else (FORK,)),
+        is_live=state == "live", is_finished=state == "finished",
+    )  # fmt: skip
+
+
+@pytest.mark.parametrize(
+    ("own", "height", "other", "is_offered"),
+    [
+        ("ABCD stalled", 10, "D stalled", True),
+        ("ABCD stalled", 10, "D finished", True),
+        ("ABCD stalled", 11, "D finished", False),
+        ("ABCD live", 11, "D live", False),
+        ("ABCD finished", 11, "BCD live", False),
+        ("ABCD finished", 10, "BCD finished", False),
+        ("A live", 20, "ABCD live", True),
+        ("A live", 20, "ABCD stalled", False),
+        ("A live", 20, "ABCD finished", True),
+        ("A live", 20, "BC stalled", True),
+        ("AB live", 20, "CD live", True),
+        ("AB live", 20, "CD stalled", False),
+        ("AB stalled", 20, "CD stalled", True),
+        ("AB live", 20, "CD finished", True),
+        ("AB finished", 20, "CD finished", False),
+        ("AB stalled", 20, "D finished", False),
+        ("AB live", 20, "DXY live", False),
+    ],
+)
+def test_offer(own: str, height: int, other: str, is_offered: bool) -> None:
+    computers = {KEYS[name]: name for name in "ABCD"}
+    meeting = Meeting(own=branch(own), other=branch(other), height=height, computers=computers)
+    assert meeting.is_offered == is_offered
+
+
+def test_nobody_goes_back_to_a_table_that_needed_their_vote() -> None:
+    keys = list(KEYS.values())
+    assert [may_go_back(keys[:n], keys[0]) for n in (1, 2, 3, 4)] == [False, False, False, True]
+    assert may_go_back(keys[1:3], keys[0])
+
+
+def robbed(state: ChainState, chips: int, actions: int = 0) -> ChainState:
+    game = state.game.fork()
+    game._writable_account(0).chips -= chips
+    game._writable_account(0).seq += actions
+    game._writable_account(1).chips += chips
+    return replace(state, game=game)
+
+
+def test_pending_bet_may_be_lost_only_if_it_cannot_be_replayed() -> None:
+    table = ResultTable(2)
+    table.submit_and_wait(0, Sit(0))
+    final = table.replicas[0].final
+    pending = [PlaceBet(0, CrapsBet.PASS, 0, 10), PlaceBet(9, CrapsBet.LAY, 7, 5)]
+    limit = LossLimit.after(final, table.identity_of(0), pending)
+    assert limit is not None
+    cases = {(0, 0): True, (1, 0): False, (15, 1): True, (16, 9): False, (0, -1): False}
+    assert {case: limit.allows(robbed(final, *case)) for case in cases} == cases
+
+
+@pytest.mark.parametrize("stolen", [0, 1])
+def test_founder_adopts_no_checkpoint_that_takes_its_chips(stolen: int) -> None:
+    table = ResultTable(2)
+    signed, replica = table.signed_table, table.replicas[0]
+    forged = decode_as(table.forge(robbed(replica.final, stolen), 99).evidence, ResultEvidence)
+    (block,) = forged.block
+    proof = CheckpointProof(
+        signed.descriptor, signed.accepts, (), block.header, block.certificate, forged.snapshot
+    )
+    move = Move(signed, Downloads(), has_left=False)
+    move.observe(replica, None)
+    chunk = Chunk(Fetch(b"id", 0), encode(proof))
+    move.hear([Presence(Computer(signed.descriptor.members[1]), checkpoint=b"id", chunk=(chunk,))])
+    assert move.checkpoint is not None
+    assert (move.checkpoint.state.height == 99) == (not stolen)

@@ -1,0 +1,352 @@
+"""A computer returns to a game that others have continued, on loopback (PROTOCOL 15.5)."""
+
+import shutil
+from functools import partial
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+
+from node.control.requests import NextGame
+from node.errors import OperatorError
+from node.game.operations import PlaceBet, Sit
+from node.game.state import GameState
+from node.lifecycle.node import NodeOptions
+from node.network import backoff
+from node.replica.membership import SetLocked, SetVote
+from node.storage.table_file import load_table
+from node.views.table import TableView
+from tests.node.group.groups import (
+    Party,
+    Player,
+    crash_when_storing,
+    end_game,
+    party,
+    table_of,
+    together,
+)
+from tests.node.nodes import until
+
+pytestmark = pytest.mark.slow
+
+PASS_BET = PlaceBet(0, 1, 0, 10)
+
+
+@pytest.fixture(autouse=True)
+def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 0)
+    monkeypatch.setattr(backoff, "DIRECT", replace(backoff.DIRECT, second_dial=0.3, pause_max=0.3))
+
+
+async def go_home(*players: Player) -> None:
+    for player in players:
+        await player.go_home()
+
+
+def resume(*players: Player) -> None:
+    for player in players:
+        current = player.data_dir.current()
+        assert current is not None
+        player.node.resume(player.config, load_table(current.table))
+
+
+async def play_on(*players: Player) -> str:
+    """Continue with just these computers, and return the new table's id."""
+    names, old = tuple(player.name for player in players), (await players[0].view()).chain
+    for player in players:
+        await player.view(lambda view: view.next_game.computers == names)
+    for player in players:
+        await player.control.call(NextGame())
+    view = await together(*players, after=old)
+    await players[0].control.submit(
+        (Sit(0),) if not table_of(players[0]).is_seated else (PASS_BET,)
+    )
+    return view.chain
+
+
+async def without_carla(group: Party) -> list[Player]:
+    anna, ben, carla = players = await group.table("Anna", "Ben", "Carla")
+    await carla.control.submit((Sit(0), PASS_BET, SetLocked(1)))
+    await carla.go_home()
+    await play_on(anna, ben)
+    return players
+
+
+async def accept(player: Player, words: str = "") -> str:
+    """Click on an offer that contains `words`, and return its text."""
+    view = await player.view(lambda view: view.offer and words in view.offer.text)
+    await player.control.call(NextGame(shown=view.next_game.shown))
+    return str(view.offer_text)
+
+
+def has_left(player: Player, view: TableView) -> bool:
+    return player.data_dir.table_dir(bytes.fromhex(view.chain)).superseded.exists()
+
+
+def counted_tables(player: Player) -> list[str]:
+    games = player.node.results.games(table_of(player).place.group.id)
+    return [tables[-1].summary.chain_id.hex() for tables in games]
+
+
+async def rob_carla(*thieves: Player) -> None:
+    """Let the running validators certify blocks that take one chip more than Carla has bet."""
+    names = [member.nickname for member in table_of(thieves[0]).runtime.table.first_members()]
+    end_block = GameState.end_block
+
+    def steal(game: GameState) -> tuple[int, ...]:
+        victim = game._writable_account(names.index("Carla"))
+        game._writable_account(names.index("Anna")).chips += victim.chips - 989
+        victim.chips = 989
+        return end_block(game)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(GameState, "end_block", steal)
+        for thief in thieves:
+            await thief.control.submit((SetVote(1),))
+
+
+async def test_invite_after_two_moves_asks_first_and_names_all_who_made_dice(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = await without_carla(group)
+        await ben.go_home()
+        new = await play_on(anna)
+        carla.join(await anna.link())
+        old = await carla.view()
+        assert await accept(carla) == (
+            "Anna continued without you. The computers of Anna and Ben made the dice. Anna made "
+            "dice on one computer alone, as the house. If you join, those rolls count for the bets "
+            "that you left up. Type `continue` to rejoin, or `cancel` to decline."
+        )
+        await carla.view(lambda view: view.chain == new and view.own.votes)
+        assert has_left(carla, old)
+        assert table_of(carla).is_seated
+
+
+async def test_stalled_table_is_joined_and_can_be_continued_together(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = await without_carla(group)
+        await ben.go_home()
+        resume(carla)
+        old = await carla.view()
+        await accept(carla)
+        await together(anna, carla, after=old.chain)
+        await play_on(anna, carla)
+
+
+async def test_click_covers_only_the_table_that_was_shown_and_can_be_declined(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = await without_carla(group)
+        await ben.go_home()
+        resume(carla)
+        seen = await carla.view(lambda view: view.offer)
+        await play_on(anna)
+        await carla.view(lambda view: "house" in str(view.offer_text))
+        with pytest.raises(OperatorError, match="that offer has changed"):
+            await carla.control.call(NextGame(shown=seen.next_game.shown))
+        await carla.control.call(NextGame(action="cancel"))
+        assert (await carla.view()).offer is None
+        assert counted_tables(carla) == [seen.chain]
+        assert not has_left(carla, seen)
+
+
+@pytest.mark.parametrize("plays_again", [False, True])
+async def test_result_of_a_finished_game_counts_with_the_click(
+    tmp_path: Path, plays_again: bool
+) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = players = await without_carla(group)
+        finished = await end_game(anna, ben)
+        if plays_again:
+            for player in (anna, ben):
+                await player.control.call(NextGame(action="new"))
+            await together(anna, ben, after=finished)
+        resume(carla)
+        old = await carla.view(lambda view: "made the dice" in str(view.offer_text))
+        assert finished not in counted_tables(carla)
+        await accept(carla, "Anna and Ben made the dice")
+        await together(*players, after=old.chain)
+        await carla.view(lambda view: view.ended != plays_again)
+        assert finished in counted_tables(carla)
+        assert has_left(carla, old)
+
+
+async def test_earlier_game_is_not_offered_at_a_table_that_cannot_check_it(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = await without_carla(group)
+        await go_home(anna, ben)
+        resume(carla)
+        old = await carla.view(lambda view: view.next_game.is_possible)
+        await carla.control.call(NextGame(action="new"))
+        await together(carla, after=old.chain)
+        resume(anna, ben)
+        place = table_of(carla).place
+        await until(lambda: any(each.online for each in place.group.peers.presences().values()))
+        place.step()
+        assert place.offer is None
+
+
+async def test_start_beyond_her_seal_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Anna was the only validator of epoch 0, and goes on from a copy that is still in it."""
+    async with party(tmp_path) as group:
+        (anna,) = await group.table("Anna")
+        carla = await group.player("Carla", options=NodeOptions(votes=False))
+        carla.join(await anna.link())
+        await anna.approve("Carla")
+        root = anna.data_dir.table_dir(bytes.fromhex((await together(anna, carla)).chain)).root
+        await anna.go_home()
+        shutil.copytree(root, copy := tmp_path / "copy")
+        resume(anna)
+        await carla.control.submit((SetVote(1),))
+        await carla.view(lambda view: view.own.votes)
+        height = table_of(carla).runtime.progress[0]
+        await go_home(anna, carla)
+        shutil.copytree(copy, root, dirs_exist_ok=True)
+        resume(anna)
+        for _ in range(height):
+            await anna.control.submit((SetVote(1),))
+        monkeypatch.setattr("node.group.stall_watch.STALL_SECONDS", 0)
+        await play_on(anna)
+        resume(carla)
+        await accept(carla)
+        await carla.view(lambda view: "contradicts the game" in str(view.offer_text))
+
+
+async def test_start_that_takes_more_than_her_bets_is_refused(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = await without_carla(group)
+        await rob_carla(anna, ben)
+        await ben.go_home()
+        await play_on(anna)
+        resume(carla)
+        old = await carla.view()
+        await accept(carla)
+        view = await carla.view(lambda view: view.offer is None)
+        assert "takes more from you than the bets" in str(view.offer_text)
+        assert counted_tables(carla) == [old.chain]
+        assert not has_left(carla, old)
+
+
+@pytest.mark.parametrize("is_forged", [False, True])
+async def test_state_sync_takes_at_most_her_bets(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_forged: bool
+) -> None:
+    monkeypatch.setattr("node.replica.state_sync.SYNC_LAG_BLOCKS", 4)
+    monkeypatch.setattr("node.replica.replica.SNAPSHOT_BLOCKS", 2)
+    async with party(tmp_path) as group:
+        anna, ben, carla = await without_carla(group)
+        if is_forged:
+            await rob_carla(anna, ben)
+        for _ in range(6):
+            await anna.control.submit((PASS_BET,))
+        new, height = (await anna.view()).chain, table_of(anna).runtime.progress[0]
+        resume(carla)
+        await accept(carla)
+        await carla.view(lambda view: view.chain == new)
+        runtime = table_of(carla).runtime
+        first = runtime.replica
+        await until(lambda: bool(runtime.halted) or runtime.progress[0] >= height)
+        assert (await carla.view()).own.stack == 990
+        assert first._transfer._has_refused == bool(runtime.halted) == is_forged
+
+
+@pytest.mark.parametrize("is_noticed", [True, False])
+async def test_backup_that_lacks_her_last_bet_can_return(tmp_path: Path, is_noticed: bool) -> None:
+    async with party(tmp_path) as group:
+        anna, carla = await group.table("Anna", "Carla")
+        await carla.control.submit((Sit(0),))
+        old = (await carla.view()).chain
+        root = carla.data_dir.table_dir(bytes.fromhex(old)).root
+        await carla.go_home()
+        shutil.copytree(root, backup := tmp_path / "backup")
+        resume(carla)
+        await carla.control.submit((PASS_BET,))
+        await carla.go_home()
+        await play_on(anna)
+        if is_noticed:
+            root.rename(tmp_path / "lost")
+        shutil.copytree(backup, root, dirs_exist_ok=True)
+        resume(carla)
+        assert ("cannot check your stack" in await accept(carla)) == is_noticed
+        if not is_noticed:
+            await carla.view(lambda view: "delete this game" in str(view.offer_text))
+            await carla.go_home()
+            carla.node.delete(carla.node.games(), force=False)
+            carla.join(await anna.link())
+        await together(anna, carla, after=old)
+
+
+async def split(first: list[Player], second: list[Player], *, finishes: bool = False) -> list[str]:
+    """Let each side continue while the other is away, and return their tables' ids."""
+    await go_home(*second)
+    chains = [await play_on(*first)]
+    if finishes:
+        await end_game(*first)
+    await go_home(*first)
+    resume(*second)
+    chains.append(await play_on(*second))
+    resume(*first)
+    await together(*first)
+    return chains
+
+
+@pytest.mark.parametrize("size", [1, 2])
+async def test_equal_halves_that_all_click_at_once_end_at_one_table(
+    tmp_path: Path, size: int
+) -> None:
+    async with party(tmp_path) as group:
+        players = await group.table(*("Anna", "Ben", "Carla", "Dora")[: 2 * size])
+        chains = await split(players[:size], players[size:])
+        for player in players:
+            await player.view(lambda view: view.offer and len(view.offer.names) == size)
+            assert "since the split are discarded" in str((await player.view()).offer_text)
+        places = [table_of(player).place for player in players]
+        for place in places:
+            await place.continue_game("", place.next_game.shown, ())
+        assert (await together(*players)).chain == min(chains)
+
+
+@pytest.mark.parametrize("finishes", [False, True])
+async def test_majority_is_only_told_and_a_finished_game_never_reopens(
+    tmp_path: Path, finishes: bool
+) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = players = await group.table("Anna", "Ben", "Carla")
+        _, larger = await split([anna], [ben, carla], finishes=finishes)
+        for told in players if finishes else (ben, carla):
+            await table_of(told).place.stepped.wait_for(partial(is_told_of_split, told))
+            assert (await told.view()).offer is None
+        if finishes:
+            await end_game(ben, carla)
+        await accept(anna, "discarded")
+        assert (await together(*players)).chain == larger
+        assert counted_tables(anna) == [larger]
+        await until(lambda: not any(map(is_told_of_split, players)))
+
+
+def is_told_of_split(player: Player, _step: int = 0) -> bool:
+    return any("has split" in str(warning) for warning in player.node.notices.warnings)
+
+
+async def test_founder_that_signs_and_crashes_finds_the_successor(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with party(tmp_path) as group:
+        *players, carla = await group.table("Anna", "Ben", "Carla")
+        host, founder = sorted(players, key=lambda player: player.keys.identity.public_key)
+        await carla.go_home()
+        crash_when_storing(founder, monkeypatch, has_stored=False)
+        for player in players:
+            old = await player.view(lambda view: view.next_game.computers == ("Anna", "Ben"))
+            await player.control.call(NextGame())
+        assert "battery" in await founder.error()
+        assert has_left(founder, old)
+        resume(founder)
+        await accept(founder)
+        await together(*players, after=old.chain)
+        await host.control.submit((Sit(0),))
