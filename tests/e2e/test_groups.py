@@ -168,8 +168,7 @@ def test_continued_game_keeps_each_color_and_names_the_winner_of_both_tables(
         app.wait_for_view(lambda view: view["chain"] != first["chain"])
     roll_once({app: {} for app in apps.values()})  # Both have the same net at this table.
     for player, app in apps.items():
-        expect(player.page.locator("#players .avatar")).to_have_count(2)
-        expect_colors(player.page.locator("#players"), "A-C")
+        expect_colors(player.page.locator("#players"), "ABC")
         app.call("operations", {"op": "end_game"})
     for player in apps:
         player.sees(f"{winner} wins this game.")

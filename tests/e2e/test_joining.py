@@ -237,14 +237,13 @@ def test_player_who_left_gets_the_vote_back_on_rejoining(nodes: NodeProcesses) -
     assert files_with_plaintext(data_dir.require_current().root, secrets) == []
 
 
-def test_leaving_warns_of_a_stall_and_simultaneous_departures_end_the_game(
+def test_last_player_continues_after_a_removal_and_two_simultaneous_departures(
     nodes: NodeProcesses,
 ) -> None:
     nodes.open_table(FOUR, bot=())
     nodes.wait_for("anna", lambda view: not view.offline)
     nodes.processes["dmitri"].kill()
     nodes.wait_for("anna", lambda view: view.offline == ("dmitri",))
-    assert "dmitri is offline, so the table would stop" in nodes.type("anna", "leave table", code=1)
     assert "(1 of 3 approvals)" in nodes.type("anna", "remove dmitri")
     nodes.type("ben", "remove dmitri")
     assert "dmitri was removed from the table" in nodes.type("carla", "remove dmitri")
@@ -254,8 +253,9 @@ def test_leaving_warns_of_a_stall_and_simultaneous_departures_end_the_game(
         assert command.returncode == 0, stderr
     for name in ("anna", "ben"):
         assert nodes.processes[name].wait(timeout=TIMEOUT_SECONDS) == 0
-    nodes.wait_for("carla", lambda view: view.ended)
-    assert "the game is over" in nodes.type("carla", "lock", code=1)
+    nodes.wait_for("carla", lambda view: view.next_game.dealers == ("carla",))
+    answer = nodes.type("carla", "continue")
+    assert answer.startswith("The game continues at a new table. carla is the house")
 
 
 def test_node_of_a_removed_player_exits_and_may_join_the_next_game_once_let_back(

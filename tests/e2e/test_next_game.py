@@ -70,13 +70,12 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         nodes.processes["carla"].kill()
         read_until(terminal.stdout, "carla is offline")
         type_line(terminal, "continue")
-        read_until(terminal.stdout, r"Your pass.* bet of 30 was cashed out for 30\.")
-        read_until(terminal.stdout, "you take a seat|Place a bet, then|the shooter needs")
-        type_line(terminal, "field 10\npass 10")
-        nodes.wait_for("anna", lambda view: view.layout == 20)
+        read_until(terminal.stdout, r"2 of 3 players vote")
+        type_line(terminal, "field 10")
+        nodes.wait_for("anna", lambda view: view.layout == 40)
         wait_until(lambda: roll_if_dealt(data_dir))
         second = nodes.wait_for("ben", lambda view: view.chain != old.chain and view.rolls > 0)
-        assert stacks(second) == {"anna": 1_000, "ben": 1_000}
+        assert stacks(second) == {"anna": 1_000, "ben": 1_000, "carla": 1_000}
 
         # The same page proposes another game. Its rules reach the terminal and the page.
         type_line(terminal, "end game")

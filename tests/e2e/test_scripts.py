@@ -54,16 +54,6 @@ def test_script_opens_a_lobby_plays_a_roll_and_leaves(nodes: NodeProcesses) -> N
     assert host.wait(TIMEOUT_SECONDS) == 0
 
 
-def test_leaving_a_table_that_would_stop_needs_anyway(nodes: NodeProcesses) -> None:
-    nodes.open_table(["anna", "ben", "carla", "dmitri"], bot=())
-    nodes.wait_for("anna", lambda view: not view.offline)
-    nodes.processes["dmitri"].kill()
-    nodes.wait_for("anna", lambda view: view.offline == ("dmitri",))
-    assert "Type `leave table anyway`" in nodes.type("anna", "leave table", code=1)
-    nodes.type("anna", "leave table anyway")
-    assert nodes.processes["anna"].wait(TIMEOUT_SECONDS) == 0
-
-
 @pytest.mark.parametrize("is_running", [True, False])
 def test_piped_commands_go_on_after_a_refusal_and_then_exit_with_1(
     nodes: NodeProcesses,

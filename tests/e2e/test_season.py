@@ -189,6 +189,7 @@ class Season:
         """Everyone makes their side bet, and before a come-out roll also bets on Pass."""
         bets = [(player, *SIDE_BETS[player.name]) for player in self.seated]
         bets += [(player, "pass", 1) for player in self.seated if not self.tally.point]
+        bets = [each for each in bets if (each[0].name, each[1]) not in self.tally.bets]
         for player, bet, taps in bets:
             spot(player, bet).click(click_count=taps)
             self.tally.bet(player.name, bet, taps * CHIP)
@@ -298,6 +299,7 @@ def first_night(season: Season) -> None:
     ben.press("Agree", "Remove")
     hugo.sees("removed you")
     season.tally.removed.add("Hugo")
+    tally.cash_out("Hugo", "field")
     hugo.page.close()
     for player in (anna, ben, carla, gina):  # Each computer has the block with the removal.
         expect(player.page.locator("#players li")).to_have_count(4)
@@ -306,11 +308,10 @@ def first_night(season: Season) -> None:
     anna.page.close()
     ben.press("Waiting for Anna", "Continue without Anna")
     carla.press("Continue without Anna")
-    tally.close_table()
     season.seated = [ben, carla, gina]
     with clicks(0, gina):
-        for player in season.seated:
-            expect(player.page.locator("#players li")).to_have_count(3)
+        for player in (ben, carla):
+            player.sees("2 of 2 computers online")
         season.expect_stacks()
     season.roll()
     season.end_game(ben, carla)

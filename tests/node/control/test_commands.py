@@ -456,7 +456,6 @@ NAMED_LIKE_AN_ID = JoinRequestView(id="cccccc03", key="03", name="bbbbbb", stack
         ("invite", GetInvite()),
         ("invite reset", ResetInvite()),
         ("leave table", LeaveTable()),
-        ("leave table anyway", LeaveTable(force=True)),
     ],
 )
 def test_command_about_a_person_means_exactly_one_request(typed: str, command: Command) -> None:

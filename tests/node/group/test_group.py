@@ -31,7 +31,16 @@ from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.views.table import TableView
 from tests.english import english
-from tests.node.group.groups import PARAMS, Player, end_game, party, player_names, start, together
+from tests.node.group.groups import (
+    PARAMS,
+    Player,
+    end_game,
+    party,
+    player_names,
+    start,
+    table_of,
+    together,
+)
 
 GINA, GINA_AGAIN = Keys(b"g" * 32), Keys(b"G" * 32)
 
@@ -96,7 +105,10 @@ async def test_everyone_presses_play_again_at_once(tmp_path: Path) -> None:
         await together(*players, after=old)
 
 
-async def test_continue_carries_the_hand_and_play_again_starts_over(tmp_path: Path) -> None:
+async def test_continue_carries_the_hand_and_play_again_starts_over(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 0)
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")
         params = encode_params(replace(PARAMS, hands=2, max_sessions=1))
@@ -108,11 +120,11 @@ async def test_continue_carries_the_hand_and_play_again_starts_over(tmp_path: Pa
         while view.match and view.match.hand == 1:
             await ann.control.submit(operations_of(("pass 2", "roll"), view, rules))
             view = await ann.control.wait_for_view(lambda view: view.betting)
-        old = await end_game(ann, bob)
+        await bob.go_home()
+        await ann.view(lambda view: view.next_game.is_possible)
         await ann.control.call(NextGame())
-        await bob.agree()
-        assert (await together(ann, bob, after=old)).match == view.match != first
-        assert (await play_again(bob, ann)).match == first
+        assert (await together(ann, after=view.chain)).match == view.match != first
+        assert (await play_again(ann)).match == first
 
 
 async def test_continue_after_the_last_hand_is_a_new_game_with_the_stacks(tmp_path: Path) -> None:
@@ -131,19 +143,19 @@ async def test_continue_after_the_last_hand_is_a_new_game_with_the_stacks(tmp_pa
         assert (new.match, new.own.stack, new.own.net) == (first, old.own.stack, 0)
 
 
-async def test_continue_carries_the_whole_minutes_and_play_again_has_all(tmp_path: Path) -> None:
+async def test_continue_after_the_end_starts_a_new_game_of_the_full_length(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")
         params = encode_params(replace(PARAMS, minutes=30))
         bob.join(await ann.host(NewTable(name="Friday", params=params)))
         await start(ann, bob)
-        for minutes in (29, 28):
-            await ann.control.submit((Sit(0), PlaceBet(0, CrapsBet.FIELD, 0, 5)))
-            old = await end_game(ann, bob)
-            await ann.control.call(NextGame())
-            await bob.agree()
-            assert (await together(ann, bob, after=old)).minutes_left == minutes
-        assert (await play_again(bob, ann)).minutes_left == 30
+        await ann.control.submit((Sit(0), PlaceBet(0, CrapsBet.FIELD, 0, 5)))
+        old = await end_game(ann, bob)
+        await ann.control.call(NextGame())
+        await bob.agree()
+        view = await together(ann, bob, after=old)
+        assert (view.minutes_left, view.layout, view.own.stack) == (30, 0, 1_000)
+        assert not table_of(ann).runtime.table.descriptor.continues
 
 
 async def test_first_link_leads_to_the_third_game(tmp_path: Path) -> None:

@@ -185,18 +185,19 @@ async def test_host_cannot_seat_a_joiner_at_a_table_whose_parameters_are_invalid
 
 
 async def test_latecomer_at_a_continued_game_gets_its_buy_in_and_not_last_weeks_stack(
-    tmp_path: Path,
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 0)
     async with party(tmp_path) as group:
         ann, bob, dee = await group.table("Ann", "Bob", "Dee")
         await bob.go_home()
         await dee.go_home()
         bob.join(link := await next_lobby(ann, buy_in=50))
         await start(ann, bob)
-        old = await end_game(ann, bob)
+        await bob.go_home()
+        old = await ann.view(lambda view: view.next_game.is_possible)
         await ann.control.call(NextGame())
-        await bob.agree()
-        await together(ann, bob, after=old)
+        await together(ann, after=old.chain)
         dee.join(link)
         assert (await dee.view()).own.stack == 50
 
@@ -294,7 +295,7 @@ async def test_no_link_leads_back_to_a_table_that_the_player_has_continued(
             await player.view(lambda view: view.next_game.is_possible)
             await player.control.call(NextGame())
         await together(ann, bob, after=old.chain_id.hex())
-        new = table_of(ann).runtime.table
+        new = table_of(bob).runtime.table
         for player in (ann, bob):
             await player.go_home()
         monkeypatch.setattr(StallWatch, "is_live", True)  # Mal's lie.

@@ -19,9 +19,7 @@ from node.group.lobby import (
     SCREENS_KEPT,
     Screen,
     Situation,
-    continuing_terms,
     people_after,
-    rebuys_after,
     validate_terms,
     with_valid_terms,
 )
@@ -35,7 +33,7 @@ from node.group.presence import (
     presence_frame,
 )
 from node.group.roster import Entry, Roster
-from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor, lobby_id_of, name_id
+from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor, lobby_id_of
 from node.replica.names import name_key
 from node.results.summary import PlayerResult
 from node.storage.table_file import Table, params_of, sign_accept
@@ -166,14 +164,6 @@ def test_node_that_may_not_sign_neither_signs_nor_blames_the_host() -> None:
     assert (consent_of(bob).accept, bob.lobby.view(situation, now_ms).waiting_for) == (b"", ())
 
 
-def test_new_game_starts_without_the_rebuys_and_minutes_of_the_last() -> None:
-    (ann,) = seated("Ann")
-    ann.press(FRESH_TERMS)
-    table = ann.lobby.step(situation_of(ann, rebuys=((name_id("Ann"), 1),), length_played=5), 0)
-    assert table is not None
-    assert params_of(table) == PARAMS
-
-
 def test_click_at_a_stopped_table_stands_when_other_terms_are_offered() -> None:
     ann, _ = seated("Ann", "Bob")
     ann.press(FRESH_TERMS)
@@ -195,16 +185,14 @@ def test_no_table_is_drafted_whose_stacks_or_buy_ins_exceed_the_limit(
 
 def test_table_is_founded_with_the_last_click_and_not_before() -> None:
     nodes = ann, bob, cy = seated("Ann", "Bob", "Cy")
-    assert ann.table is not None
-    terms = continuing_terms(ann.table.descriptor, old := ann.table.chain_id)
     for node in nodes:
         node.stacks = {name_key("Bob"): 9_000}
-    press(ann, bob, terms=terms)
+    press(ann, bob, terms=KEPT_TERMS)
     assert ann.agreement.waiting_for == bob.agreement.waiting_for == ("Cy",)
-    cy.press(terms)
+    cy.press(KEPT_TERMS)
     ann.cluster.settle(nodes, wait_ms=0)
     descriptor = founded(*nodes).descriptor
-    assert (descriptor.continues, sorted(descriptor.stacks)) == (old, [9_000, 10_000, 10_000])
+    assert sorted(descriptor.stacks) == [9_000, 10_000, 10_000]
     assert len(set(descriptor.nonces)) == 3
 
 
@@ -315,16 +303,15 @@ def test_more_computers_than_a_descriptor_holds_found_with_the_lowest_keys() -> 
     founded(*nodes[:MEMBERS_MAX])
 
 
-def test_forged_names_and_rebuys_in_a_result_do_not_spoil_the_next_descriptor() -> None:
+def test_forged_names_in_a_result_do_not_spoil_the_next_descriptor() -> None:
     """A sole founder can sign a later state, whose result counts if the player loses nothing."""
     (ann,) = seated("Ann")
     players = [
-        PlayerResult(ann.identity, "Ann", 0, 0, 10, 10, rebuys=10**6),
+        PlayerResult(ann.identity, "Ann", 0, 0, 10, 10),
         PlayerResult(bytes(32), "x" * 90, 1, 0, 10, 10),
         PlayerResult(bytes([1] * 32), "two\nlines", 1, 0, 10, 10),
     ]
     assert people_after(draft_for(ann), players) == ["Ann"]
-    assert rebuys_after(draft_for(ann), players) == ((name_id("Ann"), PARAMS.rebuys_max),)
 
 
 # Offers and screens.
@@ -379,11 +366,9 @@ def test_terms_that_only_bots_still_agree_to_are_not_offered() -> None:
         Terms("friday", encode_params(replace(PARAMS, buy_in=CHIPS_MAX))),
         Terms("friday", encode_params(replace(PARAMS, rules=b"\xff"))),
         Terms("friday", encode_params(replace(PARAMS, barred=(bytes(8),)))),
-        Terms("friday", encode_params(replace(PARAMS, rebuys_used=((name_id("Ann"), 1),)))),
-        Terms("friday", encode_params(replace(PARAMS, minutes=5, length_played=1))),
         replace(KEPT_TERMS, continues=bytes(32)),
     ],
-    ids=["undecodable", "no buy-in", "chips", "rules", "barred", "rebuys", "minutes", "continued"],
+    ids=["undecodable", "no buy-in", "chips", "rules", "barred", "continued"],
 )
 def test_consent_to_invalid_terms_is_dropped(terms: Terms) -> None:
     (ann,) = seated("Ann")
@@ -466,60 +451,6 @@ def test_click_on_a_difference_signs_that_draft(case: str) -> None:
     lie(mal, [ann], draft := DIFFERENCES[case](*nodes))
     press(ann)
     assert consent_of(ann).accept == sign_accept(ann.keys, draft)
-
-
-def test_other_count_of_rebuys_takes_a_click() -> None:
-    mal, ann = seated("Mal", "Ann")
-    assert ann.table is not None
-    press(ann, terms=(terms := continuing_terms(ann.table.descriptor, ann.table.chain_id)))
-    params = encode_params(replace(params_of(ann.table), rebuys_used=((name_id("Ann"), 3),)))
-    draft = draft_for(mal, ann, params=params, continues=terms.continues)
-    lie(mal, [ann], consent=(Consent(terms, GROUP, draft=(draft,)),))
-    assert english(ann.agreement.notes) == ("The count of rebuys differs from yours.",)
-    assert not consent_of(ann).accept
-
-
-def timed_draft(host: GroupNode, node: GroupNode, played: int, *, continues: bool = True) -> None:
-    """Let `node` click for an hour's game, and `host` draft it with this many minutes played."""
-    assert node.table is not None
-    params = replace(PARAMS, minutes=60)
-    game = node.table.chain_id if continues else b""
-    press(node, terms=(terms := Terms("friday", encode_params(params), 0, game)))
-    drafted = encode_params(replace(params, length_played=played))
-    draft = draft_for(host, node, params=drafted, continues=game)
-    lie(host, [node], consent=(Consent(terms, GROUP, draft=(draft,)),))
-
-
-def at_timed_table() -> list[GroupNode]:
-    """Return two nodes at a stopped table of an hour's game, of which nothing has been played."""
-    nodes = seated("Mal", "Ann")
-    press(*nodes, terms=Terms("friday", encode_params(replace(PARAMS, minutes=60))))
-    founded(*nodes)
-    settle(*nodes)
-    return nodes
-
-
-def test_host_that_is_a_block_ahead_may_carry_one_minute_less() -> None:
-    mal, ann = at_timed_table()
-    timed_draft(mal, ann, 1)
-    assert consent_of(ann).accept
-
-
-def test_larger_difference_in_minutes_takes_a_click() -> None:
-    mal, ann = at_timed_table()
-    timed_draft(mal, ann, 2)
-    assert (english(ann.agreement.notes), consent_of(ann).accept) == (
-        ("The game has 58 min left.",),
-        b"",
-    )
-    press(ann, terms=consent_of(ann).terms)
-    assert consent_of(ann).accept
-
-
-def test_new_game_must_have_its_full_length() -> None:
-    mal, ann = at_timed_table()
-    timed_draft(mal, ann, 1, continues=False)
-    assert not consent_of(ann).accept
 
 
 def test_draft_must_bar_every_removed_key() -> None:
@@ -785,19 +716,3 @@ def test_host_is_told_who_has_copied_a_key() -> None:
     )
     press(host)
     assert host.agreement.waiting_for == ("Mal",)
-
-
-@pytest.mark.parametrize("hand", [1, 2])
-def test_match_continues_only_with_the_hand_that_this_node_knows(hand: int) -> None:
-    mal, ann = seated("Mal", "Ann")
-    params = replace(PARAMS, hands=5, max_sessions=1)
-    press(mal, ann, terms=Terms("friday", encode_params(params)))
-    founded(mal, ann)
-    settle(mal, ann)
-    assert ann.table is not None
-    press(ann, terms=(terms := continuing_terms(ann.table.descriptor, ann.table.chain_id)))
-    drafted = encode_params(replace(params, length_played=hand - 1))
-    draft = draft_for(mal, ann, params=drafted, continues=terms.continues)
-    lie(mal, [ann], consent=(Consent(terms, GROUP, draft=(draft,)),))
-    notes = () if hand == 1 else (f"The match continues with hand {hand} of 5.",)
-    assert (english(ann.agreement.notes), bool(consent_of(ann).accept)) == (notes, not notes)

@@ -18,7 +18,6 @@ from node.lifecycle.node import Joining
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.invite import parse_invite
 from node.network.invite_dialing import dial_inviter
-from node.replica.genesis import name_id
 from node.storage.table_file import SignedTable
 from node.texts import Text
 from tests.fuzz.links import COMPUTERS
@@ -48,12 +47,10 @@ def terms_with(**changes: object) -> Terms:
     [
         (Terms("Friday", b"junk"), "cannot be decoded"),
         (replace(TERMS, continues=bytes(32)), "continue another game"),
-        (terms_with(rebuys_used=((name_id("Bob"), 3),)), "continue another game"),
-        (terms_with(minutes=5, length_played=1), "continue another game"),
         (terms_with(buy_in=0), "at least 1"),
         (terms_with(rules=b"junk"), ""),
     ],
-    ids=["junk", "continued game", "used rebuys", "used minutes", "no buy-in", "unknown game"],
+    ids=["junk", "continued game", "no buy-in", "unknown game"],
 )
 async def test_lobby_with_invalid_rules_is_left(tmp_path: Path, terms: Terms, reason: str) -> None:
     async with hostile_host(tmp_path) as host:

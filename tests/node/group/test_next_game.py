@@ -20,7 +20,7 @@ from node.group.stall_watch import STALL_SECONDS
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Node
 from node.replica.genesis import build_descriptor
-from node.replica.membership import EndGame, OpenHall, SetLocked
+from node.replica.membership import EndGame, OpenHall
 from node.storage.config import DataDir
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, params_of, sign_accept
@@ -44,17 +44,17 @@ async def running(root: Path, table: Table, keys: Keys) -> AsyncIterator[Node]:
 
 
 def successor(old: Table, keys: Sequence[Keys]) -> Table:
-    """Return a table at which the first members of `old`, who have these keys, continue."""
+    """Return a table at which the first members of `old`, who have these keys, play again."""
     members, terms = old.descriptor.members[: len(keys)], old.descriptor
     descriptor = build_descriptor(
         terms.name, b"n" * 16, members, terms.params,
-        group=terms.group, keeps_stacks=True, continues=old.chain_id,
+        group=terms.group, keeps_stacks=True,
     )  # fmt: skip
     accepts = tuple(sign_accept(key, descriptor) for key in keys)
     return Table(descriptor, accepts, old.addresses[: len(keys)])
 
 
-async def test_continue_is_suggested_after_30_seconds_without_a_quorum(
+async def test_continue_is_suggested_30_seconds_after_a_start_without_a_quorum(
     tmp_path: Path, mock_clock: trio.testing.MockClock
 ) -> None:
     mock_clock.rate = 1
@@ -194,17 +194,14 @@ async def test_player_does_not_found_a_table_alone_while_a_new_link_has_brought_
             assert place.next_table is None
 
 
-async def test_view_shows_the_seating_and_the_lost_lock_after_a_move(tmp_path: Path) -> None:
+async def test_view_shows_the_seating_at_the_next_game(tmp_path: Path) -> None:
     table, keys, _ = make_table(1, params=encode_params(PARAMS))
     async with running(tmp_path, table, keys[0]) as node:
         client = Control(node)
-        await client.submit((Sit(0), SetLocked(1), EndGame()))
+        await client.submit((Sit(0), EndGame()))
         old = await client.wait_for_view(lambda view: view.ended)
         await client.call(NextGame())
         view = await client.wait_for_view(lambda view: view.chain != old.chain)
         assert view.next_game.is_seating or view.own.seated
         view = await client.wait_for_view(lambda view: not view.next_game.is_seating)
         assert view.own.seated
-        assert "unlocked" in view.next_game.move_notices[0]
-        await client.submit((SetLocked(1),))
-        assert not (await client.view()).next_game.was_locked

@@ -10,6 +10,8 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from consensus.crypto.signing import verify
+from consensus.encoding import encode
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.control.control import Control
 from node.control.requests import LeaveTable, NextGame
@@ -21,8 +23,10 @@ from node.group.presence import Computer
 from node.group.stored_tables import own_shares, store_admitted, store_new_table
 from node.lifecycle.node import Node, NodeOptions
 from node.network.address_book import AddressEntry, genesis_entries
+from node.proofs.checkpoint import CheckpointProof, verify_checkpoint
 from node.recording.ring_buffer import RING_BYTES_MAX, RING_DIR
 from node.replica.membership import EndGame
+from node.replica.state import encode_snapshot
 from node.results.result_exchange import ResultExchange, ResultOffer
 from node.results.result_store import ResultStore, Source
 from node.results.stored_games import delete_empty_games, delete_files, list_games
@@ -66,16 +70,22 @@ def watermark_of(data_dir: DataDir, table: Table) -> SigningWatermark:
     return SigningWatermark(data_dir.table_dir(table.chain_id).root, table.chain_id)
 
 
+def continuation(earlier: Table, draft: Table, keys: Keys, group: bytes) -> Table:
+    """Return `draft` as a table of `group` that carries the start of `earlier`."""
+    proof = encode(CheckpointProof(earlier.descriptor, earlier.accepts, (), b"", b"", b""))
+    descriptor, start = verify_checkpoint(proof, verify).successor(draft.descriptor)
+    descriptor = replace(descriptor, group=group, stacks=(0,))
+    accepts = (sign_accept(keys, descriptor),)
+    return Table(descriptor, accepts, draft.addresses, encode_snapshot(start), proof)
+
+
 def add_table(data_dir: DataDir, continues: Table | None = None) -> Table:
     """Store a one-player table: the first of a new group, or the next one of a game."""
     keys, nonce = keys_of(data_dir), bytes([len(data_dir.table_ids()) + 1]) * 16
     addresses = [(f"{HOST}:{free_ports(1)[0]}",)]
     table = build_signed_table([keys], PARAMS, nonce=nonce, addresses=addresses)
     if continues is not None:
-        descriptor = replace(
-            table.descriptor, group=continues.descriptor.group, continues=continues.chain_id
-        )
-        table = Table(descriptor, (sign_accept(keys, descriptor),), table.addresses)
+        table = continuation(continues, table, keys, continues.descriptor.group)
     store_new_table(data_dir, table)
     return table
 
@@ -334,8 +344,7 @@ def test_home_deletes_a_game_and_then_its_group(anna: DataDir) -> None:
 def test_table_cannot_continue_a_game_of_another_group(anna: DataDir) -> None:
     """Its host could otherwise keep the player from resuming that game, or have it deleted."""
     unfinished, other = add_table(anna), add_table(anna)
-    descriptor = replace(other.descriptor, continues=unfinished.chain_id)
-    hostile = Table(descriptor, (sign_accept(keys_of(anna), descriptor),), other.addresses)
+    hostile = continuation(unfinished, other, keys_of(anna), other.descriptor.group)
     store_new_table(anna, hostile)
     add_result(anna, unfinished, Status.OPEN)
     add_result(anna, hostile, Status.ENDED)

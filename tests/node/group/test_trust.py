@@ -128,9 +128,11 @@ async def test_roll_that_a_removed_validator_withholds_is_on_hold_until_its_shar
         await until(lambda: bool(old.replica.final.closed))
         assert (await ann.control.call(RemovePlayer("Mal"))).continues
         assert not old.is_suspended
+        view = await ann.view(lambda view: view.next_game.is_roll_held)
+        assert "finished without Mal" in view.next_game.text
+        await ann.control.call(NextGame("new", keep_stacks=True))
         view = await together(ann, after=old.table.chain_id.hex())
         assert (player_names(view), view.own.stack) == (["Ann"], 900)
-        assert "on hold" in english(view.next_game.cashed_out)[0]
 
         def status() -> Status:
             result = ann.node.results.get(old.table.chain_id)
@@ -314,6 +316,7 @@ async def test_founder_that_crashes_after_signing_is_shown_join(
             store_new_table(founder.data_dir, table)
         if not others_wait:
             for player in others:
+                await player.view(lambda view: len(view.next_game.computers) == 2)
                 await player.control.call(NextGame())
             new = await together(*others, after=new.chain)
         founder.node.resume(founder.config, first)

@@ -34,7 +34,7 @@ async def test_simultaneous_departures_leave_the_rest_playing_or_end_the_game(
         replies = []
 
         async def leave(member: FullMember) -> None:
-            replies.append(await Control(member.node).call(LeaveTable(force=False)))
+            replies.append(await Control(member.node).call(LeaveTable()))
 
         async with trio.open_nursery() as nursery:
             for member in members[:leaver_count]:
@@ -67,25 +67,30 @@ async def test_player_with_a_bot_leaves_the_seat_and_gets_removable_bets_back(
         assert (view.players[2].seated, view.players[2].stack) == (False, view.buy_in)
 
 
-async def test_quit_warns_before_it_stalls_the_table_and_leaves_when_repeated(
-    tmp_path: Path,
-) -> None:
+async def test_quit_that_stalls_the_table_leaves_the_others_with_continue(tmp_path: Path) -> None:
     async with running_full_members(tmp_path, 4, start=range(3)) as (members, nursery):
         await wait_for_links(members[:3], absent=1)
         driver = TerminalDriver(Control(members[0].node), QUIT_STOPS_NODE)
         nursery.start_soon(driver.run)
-        for line in ("quit", "games", "quit"):
-            driver.type(line)
-            await driver.expect("would stop without you" if line == "quit" else "nobody is playing")
-        assert table_view(members[0].runtime).own.wants_vote
         driver.type("quit")
         await driver.expect("Your node is stopping")
-        assert len(table_view(members[1].runtime).voters) == 3
+        view = await Control(members[1].node).wait_for_view(lambda v: v.next_game.is_possible)
+        assert (len(view.voters), view.next_game.may_lose_bets) == (3, False)
+
+
+async def test_one_of_two_who_leaves_is_absent_and_the_bets_stay_up(tmp_path: Path) -> None:
+    async with running_full_members(tmp_path, 2) as (members, _):
+        await wait_for_links(members)
+        await sit_and_bet(members)
+        before = table_view(members[1].runtime)
+        assert await Control(members[1].node).call(LeaveTable()) == LeaveReply()
+        view = await Control(members[0].node).wait_for_view(lambda v: v.next_game.is_possible)
+        assert (view.ended, view.layout, view.voters) == (False, before.layout, before.voters)
 
 
 async def test_leaving_a_table_without_a_quorum_submits_nothing(tmp_path: Path) -> None:
     async with running_full_members(tmp_path, 2, start=(0,)) as (members, _):
-        assert await Control(members[0].node).call(LeaveTable(force=False)) == LeaveReply()
+        assert await Control(members[0].node).call(LeaveTable()) == LeaveReply()
         assert members[0].runtime.replica.pending == ()
 
 

@@ -113,7 +113,7 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     shows(ben, "Anna chose to continue")
     press(ben, "Continue without Carla")
     shows(anna, "2 of 2 computers online")
-    shows(anna, "The new table is not locked")
+    shows(anna, "Locked")
 
     open_players(anna)
     press(anna, "End game")
@@ -131,9 +131,9 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     shows(anna, "2 of 2 computers online")
     open_players(anna)
     press(anna, "Leave")
-    shows(anna, "Leave and end the game?")
+    shows(anna, "Leaving does not end the game")
     confirm(anna, "Leave")
-    shows(ben, "Play again")
+    shows(ben, "Ben would be the house")
 
 
 def test_others_agree_to_a_removal_at_a_table_of_three_with_one_click(
