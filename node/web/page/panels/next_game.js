@@ -82,7 +82,7 @@ function controls(choices) {
   return [
     offer ? offerControls(offer) : reasonLine(problem),
     !next.has_agreed && proposal(),
-    outlook.length > 0 && h("ul.outlook", outlook),
+    outlook.length > 0 && h("ul.consequences", outlook),
     agreementControls(next.lacks_game ? { ...agreement, has_agreed: false } : agreement, {
       choices:
         next.offer && !next.lacks_game
