@@ -263,10 +263,13 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
 def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Refused | None:
     """Parse a command about the next game. Return None for any other command."""
     shown, without = view.next_game.shown, view.next_game.without
+    harmless_offer = "" if view.next_game.offer_ends_game else view.next_game.offer
     match words:
         case ["continue"] if view.next_game.is_roll_held and view.offer is None:
             return Refused(next_game_text(view.next_game))
-        case ["continue" | "accept"]:
+        case ["continue"]:
+            return NextGame(offer=harmless_offer, shown=shown, without=without)
+        case ["accept"]:
             return NextGame(offer=view.next_game.offer, shown=shown, without=without)
         case ["cancel"]:
             return NextGame(action="cancel")
@@ -278,7 +281,7 @@ def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Refuse
             start = NextGame("start", shown, without=() if is_gone else (" ".join(name),))
             if view.next_game.has_agreed:
                 return start
-            return replace(start, action="continue", offer=view.next_game.offer)
+            return replace(start, action="continue", offer=harmless_offer)
         case ["new", "game", *options]:
             choices = {word for word in options if "=" not in word} - {"stacks"}
             if choices not in (set(), {"keep"}, {"fresh"}):

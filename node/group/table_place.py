@@ -56,7 +56,7 @@ from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, member_of
 from node.texts import Text, Wording
 from node.views.lobby import AddressState
-from node.views.next_game import NextGameView, OfferView, next_game_text, with_outlook
+from node.views.next_game import NextGameView, OfferView, next_game_text, with_consequences
 
 log = logging.getLogger(__name__)
 
@@ -773,7 +773,7 @@ class TablePlace(Place):
             is_roll_held=move.is_roll_held,
             lacks_game=move.is_leaving and move.checkpoint is None,
         )
-        return with_outlook(view, self._stall.holders, has_left=move.has_left)
+        return with_consequences(view, self._stall.holders, has_left=move.has_left)
 
     # The group's other tables.
 

@@ -235,7 +235,9 @@ async def _next_game_outcome(node: NodeAccess, command: NextGame, before: TableV
 
     view = await _wait(node, lambda view: not is_waiting(view))
     if view.chain != before.chain:
-        if command.action == "new" or not before.next_game.outlook or before.next_game.terms:
+        takes_offer = command.offer or command.action == "start"
+        is_new = command.action == "new" or (takes_offer and before.next_game.terms)
+        if is_new or not before.next_game.consequences:
             return "The next game has started."
         return " ".join(("The game continues at a new table.", *table_notices(view)))
     text = str(view.offer_text) or view.next_game.text or turn_text(view)

@@ -12,8 +12,8 @@ from node.texts import Text, Wording, join_names
 from node.views.lobby import Agreement
 
 _WAIT_OR_END = (
-    "Wait, or type `new game keep` to end this game without a winner and start a new one with the "
-    "same stacks."
+    "Wait, or type `new game keep` to end this game early and start a new one with the same "
+    "stacks. A match then has no winner."
 )
 _VOTER_NOTES = "note_house", "note_voters"
 
@@ -69,7 +69,7 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         is_minority: Fewer than half of the validators remain, so the others may be playing on.
         is_roll_held: A closed roll can be neither settled nor thrown, so `continue` is refused.
         lacks_game: The player has agreed to continue, but this node cannot prove the game's state.
-        outlook: Sentences on what the next table would mean for a game that is not over.
+        consequences: Sentences on what the next table would mean for a game that is not over.
         is_suggested: The player should be asked now, without having to look for the button.
         is_checking: The node is computing the house edges of unusual rules, and `text` says so.
         text: What the node's owner should know or type now, as sentences, or "".
@@ -88,11 +88,16 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
     is_minority: bool = False
     is_roll_held: bool = False
     lacks_game: bool = False
-    outlook: tuple[Text, ...] = ()
+    consequences: tuple[Text, ...] = ()
     is_suggested: bool = False
     is_checking: bool = False
     text: str = ""
     is_seating: bool = False
+
+    @property
+    def offer_ends_game(self) -> bool:
+        """True if the offer is a new game, although this one is not over."""
+        return bool(self.terms and self.consequences)
 
     @property
     def is_agreed(self) -> bool:
@@ -101,8 +106,10 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         return self.is_possible and self.has_agreed and not is_blocked
 
 
-def with_outlook(view: NextGameView, holders: tuple[str, ...], *, has_left: bool) -> NextGameView:
-    """Return `view` with its `outlook`, which replaces the lobby's notes on who votes.
+def with_consequences(
+    view: NextGameView, holders: tuple[str, ...], *, has_left: bool
+) -> NextGameView:
+    """Return `view` with its `consequences`, which replace the lobby's notes on who votes.
 
     `holders` are those whom a closed roll waits for. `has_left` is `Move.has_left`.
     """
@@ -124,7 +131,7 @@ def with_outlook(view: NextGameView, holders: tuple[str, ...], *, has_left: bool
     else:
         texts.append(Text("move_dealers", {"names": view.dealers}))
     notes = tuple(note for note in view.notes if note.code not in _VOTER_NOTES)
-    return replace(view, outlook=tuple(texts), notes=notes)
+    return replace(view, consequences=tuple(texts), notes=notes)
 
 
 def start_without_text(names: Sequence[str]) -> str:
@@ -141,10 +148,10 @@ def next_game_text(view: NextGameView) -> str:
     lists those who have yet to agree.
     """
     absent = join_names(view.absent)
-    notes = "".join(f"{note} " for note in (*view.outlook, *view.notes))
+    notes = "".join(f"{note} " for note in (*view.consequences, *view.notes))
     if view.lacks_game or (view.is_roll_held and not view.offer):
         return f"{notes}{_WAIT_OR_END}"
-    command = "accept" if view.is_roll_held else "continue"
+    command = "accept" if view.offer_ends_game else "continue"
     if view.must_confirm:
         awaited = join_names(view.waiting_for) if view.waiting_for != view.without else ""
         refusal = f", or `start` to go on without {awaited}" if awaited else ""
@@ -154,7 +161,7 @@ def next_game_text(view: NextGameView) -> str:
     if view.has_agreed:
         if awaited := join_names(view.waiting_for):
             return f"Waiting for {awaited} to agree. Type `start` to go on without {awaited}."
-        if view.outlook and not view.terms:  # The player may have typed before being asked.
+        if view.consequences and not view.terms:  # The player may have typed before being asked.
             return f"{notes}Moving the game to a new table."
         return "Starting the next game."
     if view.offer:

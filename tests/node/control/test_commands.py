@@ -463,6 +463,16 @@ def test_command_about_a_person_means_exactly_one_request(typed: str, command: C
     assert parse_line(typed, view, RULES) == command
 
 
+@pytest.mark.parametrize(
+    ("line", "offer"), [("continue", ""), ("start without ben", ""), ("accept", "new")]
+)
+def test_only_accept_agrees_to_a_new_game_before_this_one_is_over(line: str, offer: str) -> None:
+    next_game = NextGameView(offer="new", terms=("fresh",), consequences=(Text("move_ends_game"),))
+    command = parse_line(line, replace(TABLE, next_game=next_game), RULES)
+    assert isinstance(command, NextGame)
+    assert command.offer == offer
+
+
 @pytest.mark.parametrize("has_agreed", [False, True])
 def test_player_in_a_dispute_is_told_a_command_that_leaves_the_other_out(has_agreed: bool) -> None:
     next_game = NextGameView(

@@ -101,7 +101,7 @@ async def test_computer_that_restarts_after_signing_says_so_and_all_continue(
         anna.node.resume(anna.config, table)
         view = await anna.view(lambda view: len(view.next_game.computers) == 3)
         assert view.next_game.is_suggested
-        assert "can only play on at a new table" in view.next_game.text
+        assert "has stopped playing at this table" in view.next_game.text
         await anna.control.call(NextGame())
         for player in players[1:]:
             await player.agree()

@@ -67,7 +67,7 @@ function proposal() {
 }
 
 /**
- * Return the owner's controls. Once someone has proposed a game, only the first choice remains.
+ * Return the owner's controls. Once someone has proposed a game, the first choice agrees to it.
  *
  * @param {Choice[]} choices
  */
@@ -76,24 +76,22 @@ function controls(choices) {
   if (next.is_checking) return statusLine(t("node.progress_edges"));
   if (offer && !next.has_agreed) return offerControls(offer);
   if (!next.is_possible) return null; // The node has no screen to agree to yet.
-  const isAlone = next.computers.length === 1 && game.validators.length > 1 && !next.outlook.length;
+  const isAlone =
+    next.computers.length === 1 && game.validators.length > 1 && !next.consequences.length;
   const agreement = { ...next, remarks: isAlone ? [t("panels.stalled.alone")] : [] };
-  const outlook = next.outlook.map((text) => h("li", nodeText(text)));
+  const consequences = next.consequences.map((text) => h("li", nodeText(text)));
+  const hidesCaption = game.view.ended || next.terms.length > 0;
+  /** @type {Choice[]} */
+  const answers = [{ ...choices[0], fields: { offer: next.offer }, hidesCaption }];
+  // One player's proposal of a new game must not keep the others from finishing this one.
+  if (next.terms.length && next.consequences.length && !next.is_roll_held)
+    answers.push({ prefix: "panels.stalled.continue" });
   return [
     offer ? offerControls(offer) : reasonLine(problem),
     !next.has_agreed && proposal(),
-    outlook.length > 0 && h("ul.consequences", outlook),
+    consequences.length > 0 && h("ul.consequences", consequences),
     agreementControls(next.lacks_game ? { ...agreement, has_agreed: false } : agreement, {
-      choices:
-        next.offer && !next.lacks_game
-          ? [
-              {
-                ...choices[0],
-                fields: { offer: next.offer },
-                hidesCaption: game.view.ended || next.terms.length > 0,
-              },
-            ]
-          : choices,
+      choices: next.offer && !next.lacks_game ? answers : choices,
       send,
       cancel,
       absent: next.absent,
@@ -134,7 +132,10 @@ function stalledSheet() {
   const endsGame = next.is_roll_held || next.lacks_game || next.terms.length > 0;
   /** @type {Choice} */
   const choice = endsGame
-    ? { prefix: "panels.stalled.end", fields: { action: "new", keep_stacks: true } }
+    ? {
+        prefix: game.view.match ? "panels.stalled.endMatch" : "panels.stalled.end",
+        fields: { action: "new", keep_stacks: true },
+      }
     : { prefix: "panels.stalled.continue" };
   const choices = () => h("div.choices wrapping", controls([choice]));
   if (isOwner && offer) return [t("panels.stalled.movedTitle"), choices()];
