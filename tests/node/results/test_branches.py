@@ -10,7 +10,9 @@ from node.replica.genesis import RULES_VERSION
 from node.replica.names import name_key
 from node.results.result_store import ResultStore, Source
 from node.results.standings_text import standings_text
+from node.results.stored_games import latest_game, list_games
 from node.results.summary import Match, Result, Status
+from node.storage.config import DataDir
 from tests.node.results.summaries import GROUP, decide_best, key_of, nets_of, report_of, result_of
 from tests.node.tables import make_table
 
@@ -76,6 +78,16 @@ def test_table_that_was_opened_last_counts_alone(store: ResultStore, tmp_path: P
             assert loaded.closing_stacks(GROUP, before=key_of("ABCD")) == {}
             assert report_of(loaded, key_of("ABCD").hex()) == report_of(loaded)
     assert {*report_of(store).other_tables} == {key_of("BA").hex(), key_of("AB").hex()}
+
+
+def test_table_that_was_left_needs_no_shares_and_is_not_the_latest(tmp_path: Path) -> None:
+    data_dir = DataDir(tmp_path)
+    store, discarded = ResultStore(data_dir.results, key_of("A")), table("A", FOUR, blocks=99)
+    for result in FOUR, discarded, AB:
+        attend(store, replace(result, summary=replace(result.summary, status=Status.ROLL_PENDING)))
+    games = [replace(game, has_files=True) for game in list_games(data_dir, store)]
+    (last,) = (game for game in games if game.has_unsettled_roll)
+    assert (last.name, last.is_superseded, latest_game(games)) == ("AB", False, last)
 
 
 def test_earlier_tables_and_a_discarded_branch_ask_nothing(store: ResultStore) -> None:

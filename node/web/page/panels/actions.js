@@ -75,7 +75,8 @@ export async function approve(request) {
 export const votesNeeded = () => (game.validators.length > 1 ? t("panels.confirm.votes") : "");
 
 export async function endGame() {
-  if (await ask("end", { votes: votesNeeded() })) submit([op.endGame()]);
+  const question = game.view.match ? "endMatch" : "end";
+  if (await ask(question, { votes: votesNeeded() })) submit([op.endGame()]);
 }
 
 /** Agree to another player's motion to remove several phones. @param {Api<"MotionView">} motion */

@@ -71,7 +71,7 @@ export function summary(name, charts, lines, phase, onHold, count) {
   const placeKey = isTied ? `results.tied.${phase}` : `results.place.${phase}`;
   const settledText = hasWon ? t("results.youWin") : t(placeKey, { place, total: count });
   const placeText = me && onHold && mayMove(me) ? t("results.atLeast") : settledText;
-  return banner(name, charts, title, me, placeText);
+  return banner(name, charts, h("h1", title), me, placeText);
 }
 
 /**
@@ -84,16 +84,14 @@ export function summary(name, charts, lines, phase, onHold, count) {
  */
 export function noWinner(name, charts, lines, reason) {
   const me = lines.find((player) => player.isMe && player.net);
-  return [
-    banner(name, charts, t("results.noWinner.title"), me, t("results.noWinner.mine")),
-    h("p.note", t(`results.noWinner.${reason}`)),
-  ];
+  const title = [h("h1", t("results.noWinner.title")), h("p", t(`results.noWinner.${reason}`))];
+  return banner(name, charts, title, me, t("results.noWinner.mine"));
 }
 
 /**
  * @param {string} name
  * @param {?GameCharts} charts
- * @param {string} title
+ * @param {Child} title
  * @param {Line | undefined} me
  * @param {string} ownText
  */
@@ -106,7 +104,7 @@ function banner(name, charts, title, me, ownText) {
   return h(
     "div.summary",
     { role: "status" },
-    h("div", h("p.rules", facts.filter(Boolean).join(" · ")), h("h1", title)),
+    h("div", h("p.rules", facts.filter(Boolean).join(" · ")), title),
     me && h("p.mine", h("span", ownText), me.net !== 0 && netChips(me.net)),
   );
 }
