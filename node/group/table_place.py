@@ -642,7 +642,7 @@ class TablePlace(Place):
         if self._summary is None or self._summary.height != runtime.replica.final.height:
             self._summary = summarize(runtime.table.descriptor, runtime.replica.final)
         game = self.group.results.game_at(self._chain_id)
-        summary, held = self._summary, game and game.chosen
+        summary, held = self._summary, game.chosen if game else None
         if held is not None and held.summary.chain_id != self._chain_id:
             return held.summary.players
         if held is not None and held.is_verified:

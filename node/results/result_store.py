@@ -177,7 +177,7 @@ class ResultStore:
     def game_at(self, chain_id: bytes) -> Game | None:
         """Return the game of a table, or None if no result of that table is stored."""
         best = self.best(chain_id)
-        return best and self.tally(best.summary.group).games[best.summary.game]
+        return self.tally(best.summary.group).games[best.summary.game] if best else None
 
     def get(self, chain_id: bytes) -> Result | None:
         """Return a table's best stored result, even if the standings exclude it, or None."""

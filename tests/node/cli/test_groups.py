@@ -33,10 +33,11 @@ from node.storage.config import DataDir, read_config
 from node.storage.files import lock_data_dir, write_atomic, write_file
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, load_keys
-from node.storage.table_file import TABLE_TAG, Table, load_table, member_of, sign_accept
+from node.storage.table_file import TABLE_TAG, Table, load_table, member_of
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.system import IS_WINDOWS
 from tests.english import english
+from tests.node.checkpoints import continuation
 from tests.node.processes import (
     TIMEOUT_SECONDS,
     Process,
@@ -135,10 +136,7 @@ def test_game_that_its_group_has_continued_is_not_unfinished(
     anna: DataDir, capsys: pytest.CaptureFixture[str]
 ) -> None:
     old = add_table(anna, "friday", Status.OPEN)
-    descriptor = replace(
-        old.descriptor, nonces=(bytes(16),), keeps_stacks=1, continues=old.chain_id
-    )
-    new = Table(descriptor, (sign_accept(load_keys(anna.identity), descriptor),), old.addresses)
+    new = continuation(old, old, load_keys(anna.identity), old.descriptor.group)
     store_new_table(anna, new)
     other_group = add_table(anna, "monday", Status.OPEN)
     games = list_games(anna, ResultStore(anna.results, b""))

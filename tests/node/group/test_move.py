@@ -1,42 +1,24 @@
 """From which state the founders continue a game, and what becomes of its roll (PROTOCOL 15.6)."""
 
-from collections.abc import Callable, Sequence
-
 import pytest
 from msgspec.structs import replace
 
-from consensus.crypto.signing import key_id, parse_envelope, verify
-from consensus.encoding import decode, encode
-from consensus.protocol.messages import FrameType, VoteKind
-from node.game.params import encode_params
+from consensus.crypto.signing import key_id, verify
+from consensus.encoding import encode
+from consensus.protocol.messages import FrameType
 from node.game.session import Phase
 from node.group.downloads import Downloads
 from node.group.move import Move, may_lose_bets
 from node.group.presence import Computer, Presence
-from node.proofs.checkpoint import Checkpoint, own_checkpoint, verify_checkpoint
+from node.proofs.checkpoint import Checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
-from node.replica.genesis import Descriptor, build_descriptor
 from node.replica.membership import SetLocked
 from node.replica.state import encode_snapshot
 from tests.harness.craps_cluster import wait
-from tests.node.results.stalled_tables import PARAMS, ResultTable
+from tests.node.checkpoints import checkpoint_of, draft_of, hide_finality
+from tests.node.results.stalled_tables import ResultTable
 
 pytestmark = pytest.mark.simulation
-
-
-def checkpoint_of(table: ResultTable, host: int) -> Checkpoint:
-    own = own_checkpoint(table.signed_table, table.replicas[host])
-    assert own is not None
-    received = verify_checkpoint(encode(own.proof), verify)
-    assert (received.id, received.state.root) == (own.id, own.state.root)
-    return received
-
-
-def draft_of(table: ResultTable, hosts: Sequence[int], **rules: object) -> Descriptor:
-    members = [table.signed_table.descriptor.members[host] for host in hosts]
-    stacks = {member.identity: 0 for member in members}
-    params = encode_params(replace(PARAMS, **rules))
-    return build_descriptor("simulated", bytes(16), members, params, stacks=stacks)
 
 
 def agree(table: ResultTable) -> tuple[Move, Move]:
@@ -53,21 +35,6 @@ def agree(table: ResultTable) -> tuple[Move, Move]:
         sent[host] = replace(sent[host], checkpoint=move.report, fetch=fetch, chunk=chunk)
     assert first.report == second.report
     return first, second
-
-
-def hide_finality(table: ResultTable, when: Callable[[], object]) -> None:
-    """Close the lid of host 2 just before it sends a finalize vote for which `when` holds."""
-    is_closed = False
-
-    def is_lost(sender: int, _receiver: int, data: bytes) -> bool:
-        nonlocal is_closed
-        if sender == 2 and data[0] == FrameType.VOTE and when():
-            match decode(parse_envelope(data[1:]).payload):
-                case [kind, *_]:
-                    is_closed |= kind == VoteKind.FINALIZE
-        return sender == 2 and is_closed
-
-    table.network.should_drop = is_lost
 
 
 def test_block_that_only_the_absent_computer_saw_as_final_is_kept() -> None:

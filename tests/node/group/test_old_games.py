@@ -8,10 +8,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from msgspec.structs import replace
 
-from consensus.crypto.signing import verify
-from consensus.encoding import encode
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.control.control import Control
 from node.control.requests import LeaveTable, NextGame
@@ -23,10 +20,8 @@ from node.group.presence import Computer
 from node.group.stored_tables import own_shares, store_admitted, store_new_table
 from node.lifecycle.node import Node, NodeOptions
 from node.network.address_book import AddressEntry, genesis_entries
-from node.proofs.checkpoint import CheckpointProof, verify_checkpoint
 from node.recording.ring_buffer import RING_BYTES_MAX, RING_DIR
 from node.replica.membership import EndGame
-from node.replica.state import encode_snapshot
 from node.results.result_exchange import ResultExchange, ResultOffer
 from node.results.result_store import ResultStore, Source
 from node.results.stored_games import delete_empty_games, delete_files, list_games
@@ -35,9 +30,10 @@ from node.storage.config import DataDir
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, load_keys
 from node.storage.player import create_player
-from node.storage.table_file import Table, member_of, sign_accept
+from node.storage.table_file import Table, member_of
 from node.storage.wal import SECTOR_BYTES, WAL_BYTES, WAL_FILE
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
+from tests.node.checkpoints import continuation
 from tests.node.nodes import running_node
 from tests.node.processes import TIMEOUT_SECONDS
 from tests.node.storage.store_child import CHAIN_ID, OWNER, make_batch
@@ -68,15 +64,6 @@ def files_of(data_dir: DataDir, table: Table) -> list[str]:
 
 def watermark_of(data_dir: DataDir, table: Table) -> SigningWatermark:
     return SigningWatermark(data_dir.table_dir(table.chain_id).root, table.chain_id)
-
-
-def continuation(earlier: Table, draft: Table, keys: Keys, group: bytes) -> Table:
-    """Return `draft` as a table of `group` that carries the start of `earlier`."""
-    proof = encode(CheckpointProof(earlier.descriptor, earlier.accepts, (), b"", b"", b""))
-    descriptor, start = verify_checkpoint(proof, verify).successor(draft.descriptor)
-    descriptor = replace(descriptor, group=group, stacks=(0,))
-    accepts = (sign_accept(keys, descriptor),)
-    return Table(descriptor, accepts, draft.addresses, encode_snapshot(start), proof)
 
 
 def add_table(data_dir: DataDir, continues: Table | None = None) -> Table:

@@ -18,7 +18,7 @@ from node.storage.keystore import Keys
 from node.storage.store import NodeStore
 from node.storage.table_file import Table
 from tests.harness.craps_cluster import wait
-from tests.node.group.test_move import checkpoint_of, draft_of, hide_finality
+from tests.node.checkpoints import checkpoint_of, draft_of, hide_finality
 from tests.node.results.stalled_tables import ResultTable
 
 pytestmark = pytest.mark.simulation
