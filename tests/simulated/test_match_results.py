@@ -8,7 +8,7 @@ import trio
 
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
-from netsim.tiers.node.buttons import agree
+from netsim.tiers.node.buttons import accept, agree
 from netsim.tiers.node.players import Player
 from node.app.home import _describe_group
 from node.control.requests import GetView, Submit
@@ -50,7 +50,9 @@ def play(
                     node = computer.feed.node
                     (game,) = _describe_group(list_games(node.data_dir, node.results), node).games
                     seen[computer.index] = view, await node.reports.game_report(), game
-                elif view.next_game.is_suggested or view.offer:
+                elif view.offer:
+                    await player._press(accept(view, view.offer))
+                elif view.next_game.is_suggested:
                     await player._press(agree(view, (), player._rng))
                 elif votes_to_end and view.match.hand > 1:
                     await computer.call(Submit((EndGame(),)))
