@@ -104,7 +104,7 @@ def test_quit_asks_first_if_others_are_in_the_lobby_or_the_game(
     anna.start_game()
     page.locator("#open-players").click()
     press(page, "Quit")
-    confirm_quit(page, "the others may have to wait")
+    confirm_quit(page, "The others may have to wait")
     assert_exits(anna)
     expect_ended(page)
     secrets = anna.link.partition("#")[2], link.partition("invite=")[2][:16]

@@ -151,8 +151,8 @@ def test_others_agree_to_a_removal_at_a_table_of_three_with_one_click(
     shows(ben, "Anna chose to continue")
     shows(ben, "Anna has removed Carla.")
     assert_accessible(ben)
-    with anna.expect_event("load"):
-        press(ben, "Continue without Carla")
+    press(ben, "Continue without Carla")
+    expect(anna.get_by_role("dialog")).to_have_count(0)
     open_players(anna)
     expect(anna.locator(".roster .who b")).to_have_text([re.compile("Anna|Ben")] * 2)
 
