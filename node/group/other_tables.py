@@ -314,6 +314,8 @@ class OtherTables:
                 self._history.check_start(table.descriptor, checkpoint)
             with trying_to(f"delete {(marker := data_dir.table_dir(table.chain_id).superseded)}"):
                 marker.unlink(missing_ok=True)
+        elif checkpoint is not None:
+            self._history.check_new_game(checkpoint)
 
     def conclude(self) -> bool:
         """Count the result that was offered. Return True if this table's game counts elsewhere."""

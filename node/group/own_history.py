@@ -72,6 +72,12 @@ class OwnHistory:
         if limits and not any(limit.allows(checkpoint.settled) for limit in limits):
             raise OperatorError(Text("rejoin_takes_chips"))
 
+    def check_new_game(self, checkpoint: Checkpoint) -> None:
+        """Raise `OperatorError` if a game that this node never ran has cost its player chips."""
+        limit = LossLimit.after(checkpoint.settled, self._group.identity)
+        if limit is not None and limit.net < 0 and not self._runtime.replica.has_lost_records:
+            raise OperatorError(Text("rejoin_takes_chips"))
+
     def _limits(self, descriptor: Descriptor) -> list[LossLimit]:
         """Return the player's limit here, and that at the table where `descriptor` branched off."""
         identity, table = self._group.identity, self._runtime.table

@@ -136,7 +136,8 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
 
     def precedence(game: StoredGame) -> tuple[bool, ...]:
         has_signed_move = is_present(data_dir.table_dir(game.chain_id).superseded)
-        return game.is_current, not game.is_left, not has_signed_move
+        is_closed = game.is_left and has_signed_move
+        return game.is_current and not is_closed, not game.is_left, not has_signed_move
 
     latest = {game.game: game for game in sorted(games, key=precedence)}
     return [

@@ -188,7 +188,7 @@ AREAS = {
             "node/group/removals.py": (),
             "node/group/rules_check.py": (),
             "node/group/seat_request.py": (),
-            "node/group/other_tables.py": ("offers",),
+            "node/group/other_tables.py": ("_may_change_game",),
             "node/group/table_place.py": ("_known_name", "_present", "_introduce"),
         },
         (
@@ -206,6 +206,7 @@ AREAS = {
             "tests/node/group/test_group_attacks.py",
             "tests/node/group/test_next_game.py",
             "tests/node/group/test_rejoining.py",
+            "tests/node/group/test_returning.py",
             "tests/node/web/test_public_address.py",
             "tests/node/web/test_guest_server.py",
         ),
@@ -461,9 +462,6 @@ REASONS: Mapping[str, str] = {
         "node/group/table_place.py TablePlace._introduce: "
         "not runtime.book.addresses_of(newcomer.identity)"
     ): ("the address book also keeps the addresses that it has"),
-    "node/group/other_tables.py OtherTables.offers: peer.is_member": (
-        "a member's link names this table, at which this node has been"
-    ),
     "node/group/seating.py HostedLobby._presence_for: room is None": (
         "each step updates the room first"
     ),

@@ -232,6 +232,26 @@ async def test_start_that_takes_more_than_her_bets_is_refused(tmp_path: Path) ->
         assert not has_left(carla, old)
 
 
+async def test_game_that_she_never_played_takes_nothing(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Boris has the lowest key, and so founds the game that Carla signs but never opens."""
+    async with party(tmp_path) as group:
+        anna, host, carla = players = await group.table("Anna", "Boris", "Carla")
+        old = await end_game(*players)
+        crash_when_storing(carla, monkeypatch, has_stored=False)
+        for player in players:
+            await player.control.call(NextGame(action="new"))
+        await together(anna, host, after=old)
+        await play_on(anna, host)
+        await rob_carla(anna, host)
+        await host.go_home()
+        await play_on(anna)
+        resume(carla)
+        await accept(carla, "another game")
+        await carla.view(lambda view: "takes more from you" in str(view.offer_text))
+
+
 @pytest.mark.parametrize("is_forged", [False, True])
 async def test_state_sync_takes_at_most_her_bets(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, is_forged: bool

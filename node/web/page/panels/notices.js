@@ -111,7 +111,7 @@ function* allNotices() {
   if (!isOwner || !game?.isMember || game.connectionError || game.isInOtherTab) return;
   const { view } = game;
   if (isStalled() && !game.waitingFor.length) {
-    const text = t("panels.notices.stuck");
+    const text = t(view.offer ? "panels.stalled.movedTitle" : "panels.notices.stuck");
     yield { key: "stuck", text, accept: [t("panels.notices.options"), openStalled] };
   }
   if (isStalled() && view.next_game.is_minority && view.next_game.text) {
