@@ -402,7 +402,7 @@ class Phone:
 
     async def _return_to_origin(self) -> None:
         with self._using(self._server):
-            is_wary = self._server.is_chosen and not self._is_stalled
+            is_wary = (self._server.is_chosen or any(self._left_tables)) and not self._is_stalled
             if await self._usable_service(self._origin, is_wary=is_wary):
                 self._use_server(self._origin, is_chosen=True)
 

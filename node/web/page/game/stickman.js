@@ -30,7 +30,7 @@ export function statusOf(game) {
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
   if (game.isTapWaiting && !key && !game.rolling)
     return { headline, result: "", hint: t("table.hint.tapWaiting"), net, isCall: true };
-  if (hasJustMoved(game) && !key) {
+  if (hasJustMoved(game) && (!key || key === "watching")) {
     const discarded = game.move?.hasDiscarded ? t("table.moved.discarded") : "";
     return {
       headline,

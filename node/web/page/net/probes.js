@@ -108,8 +108,10 @@ async function usableService(url, isWary = false) {
 export async function returnToOriginal() {
   if (!hasFailedOver()) return;
   const source = server;
+  // Its links may come and go, or it may still be catching up with the game's new table.
+  const isWary = source.isChosen || leftTables.size > 0;
   const isBack =
-    (await usableService("", source.isChosen && !isStalled())) ||
+    (await usableService("", isWary && !isStalled())) ||
     (await probe("", "app"))?.stage === "lobby";
   if (isBack && source === server) useServer("", true);
 }

@@ -64,13 +64,13 @@ function leaveTable(before) {
   keepCarriedMarks();
   if (isCarried) forgetPendingHeights();
   else forgetBets();
+  closeSheet(); // The question whether to continue would hide what has become of a tap.
   if (game.gameId === before.gameId) {
     game.move = { at: performance.now(), hasDiscarded: !isCarried };
     return;
   }
   state.houseEdges.clear();
   connection.shouldSit = true;
-  closeSheet();
 }
 
 /**
