@@ -9,10 +9,12 @@ import trio
 from netsim.model.virtual_sockets import host_at
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
+from netsim.tiers.node.party import Party
 from netsim.tiers.node.phone import STEADY_SECONDS, MovedError, Phone
 from netsim.tiers.node.run import NodeTierRun
-from node.control.requests import NextGame, Submit
+from node.control.requests import Submit
 from node.game.operations import PlaceBet, Sit
+from node.group.table_place import TablePlace
 from node.replica.membership import SetLocked
 from transport.base import parse_address
 
@@ -25,13 +27,13 @@ name = "stranded"
 tier = "node"
 duration = "200s"
 nodes.count = {computers}
-table = {{ guests = {guests}, rules = {rules} }}
-workload = {{ think = "3s", reaction = "1s", buttons = [] }}
+table = {{ guests = {guests}, rules = ["hall={hall:d}"] }}
+workload = {{ think = "3s", reaction = "3s", buttons = {buttons} }}
 """
 
 
 class Evening:
-    """A table at which only the test acts. All phones have scanned the code of computer 0."""
+    """A table at which only the test bets. All phones have scanned the code of computer 0."""
 
     def __init__(self, run: NodeTierRun) -> None:
         self.run, self.computers = run, run.computers
@@ -66,38 +68,47 @@ class Evening:
 
     def suspend(self) -> None:
         """Make computer 0 leave the table as in a move, while its links stay up."""
-        assert self.computers[0].place is not None
-        self.computers[0].place._leave()
+        assert isinstance(place := self.computers[0].place, TablePlace)
+        vars(place._move).update(has_left=True, may_go_back=lambda *_: False)
 
     def close_lid(self, seconds: int = 100) -> None:
         self.computers[0].process.suspend(seconds * 1_000_000)
         self.run._take_offline(0, self.computers[0].process.blocked_until_us)
 
-    async def continue_without_host(self) -> None:
-        await trio.sleep(15)  # The question, and a click after 3 s.
-        for computer in self.computers[1:]:
-            await computer.call(NextGame())
-
 
 async def until(condition: Callable[[], object], seconds: float = LIMIT_SECONDS) -> None:
-    t0 = trio.current_time()  # DBG
     with trio.fail_after(seconds):
         while not condition():  # noqa: ASYNC110  # The time is simulated.
             await trio.sleep(0.1)
-    print("took", condition.__name__, trio.current_time() - t0)  # DBG
 
 
 def play(
-    script: Callable[[Evening], Awaitable[None]], computers: int, phones: int = 1, *rules: str
+    script: Callable[[Evening], Awaitable[None]],
+    computers: int,
+    phones: int = 1,
+    *,
+    is_hall: bool = False,
+    continues: bool = False,
 ) -> None:
     async def direct(run: NodeTierRun) -> None:
-        evening, run.party.is_playing = Evening(run), False
+        evening = Evening(run)
         await until(evening.is_ready, 40)
         await script(evening)
+        has_finished.set()
 
-    text = SCENARIO.format(computers=computers, guests=[0] * phones, rules=[*rules])
-    with patch.object(NodeTierRun, "_heal_and_check_liveness", direct):
-        simulate(parse_scenario(text), 1)[0].assert_ok()
+    has_finished = trio.Event()
+    text = SCENARIO.format(
+        computers=computers,
+        guests=[0] * phones,
+        hall=is_hall,
+        buttons=["continue"] if continues else [],
+    )
+    with (
+        patch.object(NodeTierRun, "_heal_and_check_liveness", direct),
+        patch.object(Party, "think", lambda *_: trio.sleep_forever()),
+    ):
+        outcome, _ = simulate(parse_scenario(text), 1)
+    assert (outcome.violations, has_finished.is_set()) == ((), True)
 
 
 @pytest.mark.parametrize("fault", [Evening.cut_peers, Evening.halt, Evening.suspend])
@@ -128,7 +139,7 @@ def test_crowd_spreads_over_the_fallbacks_with_one_new_socket_each(
         assert [phone.browser.sockets_ended for phone in evening.phones] == sockets
 
     monkeypatch.setattr("node.web.api.live.LARGE_CROWD", 0)
-    play(script, 4, 5, "hall=1")
+    play(script, 4, 5, is_hall=True)
 
 
 def test_phone_returns_to_its_computer_only_once_that_plays_steadily() -> None:
@@ -136,7 +147,7 @@ def test_phone_returns_to_its_computer_only_once_that_plays_steadily() -> None:
         heal, place = evening.cut_peers(), evening.computers[0].place
         await until(evening.have_all_left)
         heal()
-        await until(lambda: place and place.is_live)
+        await until(lambda: isinstance(place, TablePlace) and place.is_live)
         await trio.sleep(STEADY_SECONDS - 1)
         assert evening.have_all_left()
         await until(lambda: evening.servers() == [0])
@@ -152,11 +163,10 @@ def test_phone_follows_a_locked_game_and_never_shows_the_table_that_was_left() -
         old, slot = phone.document["chain"], phone.view["me"]
         phone.codes_used.clear()
         evening.close_lid(25)
+        evening.run.party.distract(0, 200)
         with trio.fail_after(LIMIT_SECONDS):
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(evening.continue_without_host)
-                with pytest.raises(MovedError) as moved:
-                    await phone.submit([PASS_BET])
+            with pytest.raises(MovedError) as moved:
+                await phone.submit([PASS_BET])
             assert moved.value.is_dropped
             assert [bet["stake"] for bet in phone.state["view"]["players"][slot]["bets"]] == [10]
             assert not (await phone.submit([PASS_BET]))[1][0]["refused"]
@@ -169,4 +179,4 @@ def test_phone_follows_a_locked_game_and_never_shows_the_table_that_was_left() -
         with pytest.raises(trio.TooSlowError):
             await until(lambda: phone.document.get("chain") == old)
 
-    play(script, 3)
+    play(script, 3, continues=True)

@@ -16,7 +16,14 @@ from tests.node.web.conftest import (
     play_one_roll,
     table_with_guests,
 )
-from tests.node.web.phones import ask_for_seat, ask_to_restore, sit_down, wait_for_fallbacks
+from tests.node.web.interception import Interceptor
+from tests.node.web.phones import (
+    VERIFIED,
+    ask_for_seat,
+    ask_to_restore,
+    sit_down,
+    wait_for_fallbacks,
+)
 from tests.node.web.playing import bet_on_field
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
@@ -46,7 +53,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         run_checked("play", *data, "-c", "end game")
         shows(phone, "#results", "Ledger and charts")
         run_checked("play", *data, "-c", "continue")
-        shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
+        expect(phone.locator("#history li")).to_have_count(0)
         expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
         assert guest_stacks(guest_url) != [10_000]
 
@@ -64,37 +71,95 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         assert guest_stacks(guest_url) == []
         phone.get_by_role("button", name="Join the next game").click()
         shows(phone, "#rail .stack strong", "500")
-        assert "cashed out" not in phone.locator("#hint").inner_text()
+
+
+def tap_js(operation: str) -> str:
+    return f"import('/game/operations.js').then(({{ op, submit }}) => submit([op.{operation}]))"
+
+
+def roll(shooter: Page) -> None:
+    """Roll once, and make no bet after that, as a tap on the primary button could."""
+    shooter.evaluate(tap_js("bet('pass', 5)"))
+    wait_until(lambda: shooter.evaluate(tap_js("roll()")))
+
+
+def continue_game(*apps: App) -> None:
+    for app in apps:
+        app.wait_for_view(lambda view: len(view["next_game"]["dealers"]) == len(apps))
+        assert "error" not in app.call("next-game", {})
+
+
+@pytest.mark.posix("It suspends a process")
+def test_pages_keep_the_game_while_a_phones_host_is_absent_and_returns(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna, carl, dora = map(start_app, ("Anna", "Carl", "Dora"))
+    phone = ask_for_seat(visit(start_together(anna, carl, dora)), "Bob")
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
+    roll(phone)
+    expect(phone.locator("#history .verified")).to_have_count(1)
+    bet_on_field(phone, 5)
+    wait_for_fallbacks(phone, 2)
+    owner, absent, big_screen = (visit(app.link) for app in (carl, anna, dora))
+    big_screen.goto(dora.link.replace("#", "?view=big-screen#"))
+    for page in phone, owner, big_screen, absent:
+        expect(page.locator("#history .verified")).to_have_count(1)
+        page.evaluate("window.isSamePage = true")
+    wire, host = Interceptor(phone), psutil.Process(anna.process.pid)
+    host.suspend()
+    try:
+        phone.locator("#bet-field").click()
+        owner.evaluate("void " + tap_js("setLocked(true)"))
+        shows(phone, "#headline", "Waiting for Anna.")
+        continue_game(carl, dora)
+        for page in phone, owner:
+            expect(page.locator("body > .toast")).to_contain_text("Your last tap did not count")
+        for page in phone, owner, big_screen:
+            shows(page, "#hint", "The computers of Carl and Dora now make the dice.")
+            expect(page.locator("#history .verified")).to_have_count(1)
+    finally:
+        host.resume()
+    assert len({sent.envelope for sent in wire.sent("action")}) == 1
+    expect(phone.locator("#bet-field .my-chip")).to_have_text("5")
+    roll(phone)
+    expect(phone.locator("#history .verified")).to_have_count(2)
+    anna.wait_for_view(lambda view: view.get("offer"))
+    store = phone.evaluate_handle("import('/lib/store.js')")
+    assert store.evaluate("({ game }) => game.host") != "Anna"
+    assert "error" not in anna.call("next-game", {})
+    phone.wait_for_function("({ game }) => game.host === 'Anna'", arg=store)
+    bet_on_field(phone, 5)
+    phone.locator(".trust").click()
+    shows(phone, "#sheet", VERIFIED)
+    assert not wire.sent("join")
+    shows(absent, ".trust", "3 of 3")
+    for page in phone, owner, big_screen, absent:
+        assert page.evaluate("window.isSamePage")
+        expect(page.locator(".trust.failed")).to_have_count(0)
 
 
 @pytest.mark.parametrize("is_silent", [False, True], ids=["host quits", "host stops answering"])
 @pytest.mark.posix("It suspends a process")
-def test_phone_is_back_when_the_others_continue_without_its_host(
+def test_phone_is_told_that_the_remaining_computer_is_the_house(
     visit: Visit, start_app: Callable[[str], App], *, is_silent: bool
 ) -> None:
-    anna, *others = map(start_app, ("Anna", "Carl", "Dora"))
-    phone = ask_for_seat(visit(start_together(anna, *others)), "Bob")
+    anna, carl = map(start_app, ("Anna", "Carl"))
+    phone = ask_for_seat(visit(start_together(anna, carl)), "Bob")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(phone, 5)
-    wait_for_fallbacks(phone, 2)
+    wait_for_fallbacks(phone, 1)
     sockets: list[str] = []
     phone.on("websocket", lambda socket: sockets.append(socket.url.replace("ws", "http", 1)))
     try:
         psutil.Process(anna.process.pid).suspend() if is_silent else anna.kill()
-        for app in others:
-            app.wait_for_view(lambda view: view["next_game"]["is_possible"])
-            assert "error" not in app.call("next-game", {})
-        store = phone.evaluate_handle("import('/lib/store.js')")
-        is_back = "({ game }) => game.isMember && !game.names.includes('Anna')"
-        phone.wait_for_function(is_back, arg=store)
+        continue_game(carl)
+        shows(phone, "#hint", "Carl is now the house")
     finally:
         anna.process.kill()
         anna.process.communicate()
     # The page asks its host once more. Each further socket without an answer would add 5 s.
     assert [url.startswith(phone.url) for url in sockets] == [True, False]
-    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
-    shows(phone, "#hint", "Your field bet of 5 was cashed out for 5.")
-    bet_on_field(phone, 5)
+    bet_on_field(phone, 10)
 
 
 @pytest.mark.long
@@ -113,7 +178,7 @@ def test_phone_leaves_a_fallback_that_the_others_have_left_behind(
     url, data = four_nodes.guest_urls[last], ("--data", four_nodes.data_dirs[last])
     wait_until(lambda: fetch(f"{url}api/v1/table")[1]["view"]["next_game"]["is_possible"])
     run_checked("play", *data, "-c", "continue", "-c", "start")
-    is_back = f"({{ game }}) => game.host === {last!r} && !game.names.includes('Anna')"
+    is_back = f"({{ game }}) => game.host === {last!r} && !game.validators.includes('Anna')"
     phone.wait_for_function(is_back, arg=store)
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(phone, 5)

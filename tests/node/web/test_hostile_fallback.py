@@ -1,6 +1,7 @@
 """A guest's page must limit what a dishonest member's guest server can do after a failover."""
 
 import json
+import re
 import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -9,22 +10,28 @@ from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from queue import Queue
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import trio
+from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 from websockets import Frame, Headers, Opcode, Request, ServerProtocol, State
 
+from consensus.encoding import decode_as, encode
 from node.app.servers import Servers
 from node.group.desk import Approves
 from node.lifecycle.node import Node, NodeOptions
+from node.replica.genesis import Descriptor, Origin, chain_id_of
 from node.storage.config import DataDir, read_config
 from node.storage.table_file import load_table
+from tests.node.processes import wait_until
 from tests.node.web.apps import fetch
 from tests.node.web.conftest import (
     GUEST_INVITES,
     TIMEOUT_SECONDS,
     Visit,
+    play_one_roll,
     start_guest_server,
     store_table,
     wait_for_table,
@@ -49,6 +56,7 @@ class HostileServer(ThreadingHTTPServer):
         forged_view: Fields that replace those of the real view. With None, it sends no state.
         forge: Changes the rest of the state in place.
         app: The app state that it sends.
+        service: Its answer to each GET.
         reply: The result of each action and join request. With None, it never answers.
         received: The messages that it has received.
     """
@@ -60,6 +68,7 @@ class HostileServer(ThreadingHTTPServer):
         self.forged_view: dict[str, Any] | None = {}
         self.forge: Callable[[Any], object] = lambda _state: None
         self.reply: object = None
+        self.service: Message = {}
         self.app: dict[str, Any] = {"stage": "table"}
         self.received: list[Message] = []
         self.stopped = threading.Event()
@@ -90,7 +99,8 @@ class HostileHandler(BaseHTTPRequestHandler):
                 self.serve_socket()
             else:
                 self.server.received.append({"type": "GET", "target": self.path})
-                self.wfile.write(b"HTTP/1.0 200 OK\r\nAccess-Control-Allow-Origin: *\r\n\r\n{}")
+                self.wfile.write(b"HTTP/1.0 200 OK\r\nAccess-Control-Allow-Origin: *\r\n\r\n")
+                self.wfile.write(json.dumps(self.server.service).encode())
 
     def serve_socket(self) -> None:
         def send(message: Message) -> None:
@@ -292,6 +302,68 @@ def test_page_refuses_the_descriptor_of_another_table(visit: Visit, hostile: Hos
         "({ game }) => /rules that are not/.test(game.connectionError)", arg=store
     )
     expect(phone.locator("#bar")).to_contain_text("Friday")
+
+
+def invent_continuation(state: Any, height: int, **changes: Any) -> None:
+    """Make `state` that of a table which continues from the block at `height`."""
+    descriptor = decode_as(bytes.fromhex(state["descriptor"]), Descriptor)
+    origin = Origin(chain_id_of(descriptor), height, bytes(32), ("Anna",))
+    descriptor = replace(descriptor, continues=origin.chain_id, origins=(origin,), **changes)
+    state.update(chain=chain_id_of(descriptor).hex(), descriptor=encode(descriptor).hex())
+    state.update(proof=None, account_proof=None)
+
+
+@pytest.mark.parametrize("trick", ["Other key", "Other name", "Twice"])
+def test_invented_continuation_cannot_pose_as_the_players_computers(
+    visit: Visit, hostile: HostileServer, trick: str
+) -> None:
+    def forge(state: Any) -> None:
+        (anna,) = decode_as(bytes.fromhex(state["descriptor"]), Descriptor).members
+        members = {
+            "Other key": [replace(anna, consensus_key=bytes(32))],
+            "Other name": [replace(anna, nickname="Carl")],
+            "Twice": [anna, anna],
+        }[trick]
+        invent_continuation(state, 10**6, members=members, validators=[*range(len(members))])
+        state["founding_keys"] = [[each.nickname, each.consensus_key.hex()] for each in members]
+
+    phone, hostile.forge = sit_down(visit, hostile.guest_url, trick), forge
+    lose_host(phone, hostile)
+    expect(phone.locator(".trust")).to_contain_text("Unknown computers")
+    expect(phone.locator("#hint")).to_contain_text("can’t tell who makes the dice")
+
+
+def test_page_drops_a_discarded_roll_without_alarm_and_returns_to_a_table_that_plays_on(
+    visit: Visit, hostile: HostileServer
+) -> None:
+    phone = sit_down(visit, hostile.guest_url, "Nia")
+    play_one_roll(hostile.guest_url, phone)
+    proven = phone.locator("#history li:last-child[title^='Rolled by Anna']")
+    expect(proven).to_have_count(1)
+    hostile.forge = lambda state: invent_continuation(state, 1)
+    wire = lose_host(phone, hostile)
+    expect(phone.locator("#hint")).to_contain_text("rolls that you saw may not count")
+    expect(proven).to_have_count(0)
+    regain_host(wire)
+    expect(proven).to_have_count(1)
+    expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
+
+
+def test_page_claims_no_pause_at_a_suspended_host_and_leaves_once_a_fallback_plays(
+    visit: Visit, hostile: HostileServer, host: tuple[Node, str, trio.lowlevel.TrioToken]
+) -> None:
+    phone, table = sit_down(visit, hostile.guest_url, "Ola"), host[0].table
+    assert table is not None
+    service = fetch(f"{hostile.guest_url}api/v1/service")[1]
+    hostile.forge = lambda state: state.update(service="playing")
+    hostile.service = service | {"status": "waiting"}
+    with patch.multiple(table.place._move, may_go_back=lambda *_: False, has_left=True):
+        expect(phone.locator("#headline")).to_have_text("No contact with the table.")
+        wait_until(lambda: hostile.count("GET") > 1)
+        assert not hostile.count("hello")
+        assert not re.search("paused|safe", phone.inner_text("body"), re.IGNORECASE)
+        hostile.service = service
+        expect(phone.locator("#bar")).to_contain_text("Forged")
 
 
 def test_page_takes_no_table_of_another_group_from_a_fallback(

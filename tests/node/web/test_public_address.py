@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from netsim.tiers.node.browser import Browser
 from node.app.requests import ROUTES
 from node.control.control import Control
-from node.control.requests import ResetInvite
+from node.control.requests import NextGame, ResetInvite
 from node.errors import OperatorError
 from node.group.credentials import pass_digest
 from node.group.open_group import OpenGroup
@@ -383,6 +383,25 @@ async def test_socket_of_a_seat_outlasts_a_reset_but_not_its_removal(host: Guest
         assert (await socket.call("join", **await host.join_fields(GUS, "Gus")))["status"] == "done"
         await host.table.place.remove("Gus")
         assert (await socket.next("error"))["code"] == "unauthorized"
+
+
+@pytest.mark.extended
+async def test_seat_and_its_socket_outlast_every_moment_of_a_move(host: GuestHost) -> None:
+    await ask(host, GUS, "Gus")
+    await host.wait_for_guest("Gus")
+    old, key = host.table, GUS.identity.public_key
+    async with outside_socket(host, f"{pass_of(GUS)}&key={key.hex()}") as socket:
+        slot = (await socket.next_view())["me"]
+        vars(old.place._move).update(has_left=True, may_go_back=lambda *_: False)
+        await until(lambda: old.view().next_game.is_possible)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(Control(host.node).call, NextGame())
+            await old.runtime.ended.wait()
+            assert (host.node.table, host.server.is_seated(key)) == (None, True)
+        while (view := await socket.next_view())["chain"] == old.runtime.table.chain_id.hex():
+            pass
+    assert view["me"] == slot > 0
+    assert await is_admitted(host, pass_of(GUS))
 
 
 async def test_sockets_without_the_code_do_not_evict_a_phone_in_the_lobby(lobby: GuestHost) -> None:
