@@ -21,6 +21,7 @@ class Successor(msgspec.Struct, frozen=True, kw_only=True):
         founders: The computers that have signed it.
         unwarned: Those among them whose player was not told that bets may be lost.
         rethrown: For each closed roll that it throws anew, the hash of the block that closed it.
+        is_after_end: The earlier table has ended with these blocks, for lack of validators.
     """
 
     blocks: Sequence[GameBlock]
@@ -28,6 +29,14 @@ class Successor(msgspec.Struct, frozen=True, kw_only=True):
     founders: Collection[int]
     unwarned: Sequence[int]
     rethrown: Sequence[bytes]
+    is_after_end: bool = False
+
+    @property
+    def must_keep_all(self) -> bool:
+        """True if no block can be final without an honest founder knowing it."""
+        tolerated = len(self.validators) - quorum_of(len(self.validators))
+        remaining = sum(slot in self.founders for slot in self.validators)
+        return self.is_after_end or remaining > 2 * tolerated
 
 
 class MoveChecker:
@@ -59,6 +68,10 @@ class MoveChecker:
         self._successors.append(successor)
         self._check_rolls()
         self.check_blocks()
+        for host in () if successor.must_keep_all else successor.unwarned:
+            raise InvariantViolationError(
+                f"lost-bet: host {host} did not say that bets may be lost"
+            )
 
     def on_vote(self, host: int) -> None:
         """Check that a computer may send a vote."""
@@ -91,24 +104,12 @@ class MoveChecker:
                         "thrown at a new table, although somebody can know its dice"
                     )
 
-    def _lost_blocks(self, successor: Successor) -> list[int]:
-        return [
-            index + 1
-            for index, block in enumerate(self._final_blocks)
-            if block not in successor.blocks[index : index + 1]
-        ]
-
     def check_blocks(self) -> None:
-        """Check that each successor has all final blocks, unless it may lack some and said so."""
-        for successor in self._successors:
-            if not (lost := self._lost_blocks(successor)):
-                continue
-            count = len(successor.validators)
-            remaining = sum(slot in successor.founders for slot in successor.validators)
-            problem = f"lost-bet: a new table lacks the final block {lost[0]}"
-            if remaining > 2 * (count - quorum_of(count)):
-                raise InvariantViolationError(
-                    f"{problem}, although {remaining} of {count} validators have founded it"
-                )
-            for host in successor.unwarned:
-                raise InvariantViolationError(f"{problem}, and host {host} had not said so")
+        """Check that each successor with enough founders has all final blocks."""
+        for successor in (each for each in self._successors if each.must_keep_all):
+            for index, block in enumerate(self._final_blocks):
+                if block not in successor.blocks[index : index + 1]:
+                    raise InvariantViolationError(
+                        f"lost-bet: a new table lacks the final block {index + 1}, although more "
+                        "than 2f validators have founded it"
+                    )

@@ -773,7 +773,10 @@ class TablePlace(Place):
             is_roll_held=move.is_roll_held,
             lacks_game=move.is_leaving and move.checkpoint is None,
         )
-        return with_consequences(view, self._stall.holders, has_left=move.has_left)
+        optional = tuple(sorted({*view.waiting_for, *view.disputed}))
+        others = {c.identity for c in computers if c.member.nickname not in optional}
+        needed = optional if may_lose_bets(membership, others) and not membership.has_ended else ()
+        return with_consequences(view, self._stall.holders, has_left=move.has_left, needed=needed)
 
     # The group's other tables.
 

@@ -107,11 +107,12 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
 
 
 def with_consequences(
-    view: NextGameView, holders: tuple[str, ...], *, has_left: bool
+    view: NextGameView, holders: tuple[str, ...], *, has_left: bool, needed: tuple[str, ...] = ()
 ) -> NextGameView:
     """Return `view` with its `consequences`, which replace the lobby's notes on who votes.
 
-    `holders` are those whom a closed roll waits for. `has_left` is `Move.has_left`.
+    `holders` are those whom a closed roll waits for. `has_left` is `Move.has_left`. The screen
+    offers to start without those in `needed`, although bets may then be lost.
     """
     texts = [Text("move_has_left")] if has_left and not view.has_agreed else []
     if view.is_minority:
@@ -122,6 +123,8 @@ def with_consequences(
         texts.append(Text("move_lacks_game"))
     elif not view.terms:
         texts.append(Text("move_may_lose_bets") if view.may_lose_bets else Text("move_keeps_game"))
+        if needed and not view.may_lose_bets:
+            texts.append(Text("move_may_lose_without", {"names": needed}))
         if away := tuple(name for name in view.absent if name not in view.computers):
             texts.append(Text("move_absent", {"names": away, "count": len(away)}))
     if view.terms:

@@ -142,7 +142,9 @@ def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Pres
         request = replace(request, action="new", keep_stacks=keeps)
     continues = can_continue and not game.terms
     label += f" without {', '.join(without)}" if without else ""
-    click = Founding(game.computers, without, continues, game.phones, game.may_lose_bets)
+    warnings = {"move_may_lose_bets", "move_may_lose_without" if without else ""}
+    warns = any(text.code in warnings for text in game.consequences)
+    click = Founding(game.computers, without, continues, game.phones, warns)
     return Press(button, label, request, founds=click, variants=variants)
 
 

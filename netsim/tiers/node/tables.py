@@ -339,6 +339,7 @@ class ObservedTables:
             founders=table.founders,
             unwarned=[slot for slot, click in clicks.items() if not (click and click.warns)],
             rethrown=rethrown,
+            is_after_end=origin.membership.has_ended,
         )
         earlier.moves.on_successor(successor)
 

@@ -111,6 +111,25 @@ def test_player_who_has_pressed_continue_in_vain_takes_an_offer() -> None:
 
 @pytest.mark.slow
 @pytest.mark.simulation
+def test_start_without_the_third_of_five_says_that_bets_may_be_lost() -> None:
+    text = """
+    name = "five"
+    tier = "node"
+    duration = "60s"
+    nodes.count = 5
+    workload = { kind = "idle", buttons = ["continue"] }
+    fault = [
+      { kind = "crash", at = "2s", nodes = [3, 4], for = "58s" },
+      { kind = "distraction", at = "2s", nodes = [2], for = "58s" },
+    ]
+    """
+    outcome, _ = simulate(parse_scenario(text), 1, until_ms=50_000)
+    assert outcome.violations == ()
+    assert (outcome.counters["start_without_clicks"], outcome.counters["moves"]) == (2, 1)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
 def test_player_whose_bets_are_kept_out_is_offered_continue() -> None:
     receive = SimulatedRuntime._receive
 
