@@ -3,6 +3,7 @@
 import pytest
 
 from netsim.checkers.consent import Consents, Founding
+from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.replica.genesis import Descriptor
 
@@ -47,3 +48,19 @@ def test_offer_covers_a_table_of_the_named_people_but_does_not_make_a_founder() 
     assert is_covered(founded_by("Ben"), ["Ben"])
     assert not is_covered(founded_by("Cy"), ["Cy"])
     assert not is_covered(founded_by("Anna", "Ben"), ["Ben"])
+
+
+@pytest.mark.parametrize("shown", [["Anna"], ["Anna", "Ben", "Cy"]])
+def test_successor_needs_the_founders_that_the_screen_showed(shown: list[str]) -> None:
+    consents = Consents("Anna")
+    consents.found(Founding(shown, continues=True))
+    with pytest.raises(InvariantViolationError, match="no unused click"):
+        consents.sign(founded_by("Anna", "Ben"))
+
+
+def test_one_click_signs_one_successor() -> None:
+    consents = Consents("Anna")
+    consents.found(Founding(["Anna", "Ben"], continues=True))
+    consents.sign(founded_by("Anna", "Ben"))
+    with pytest.raises(InvariantViolationError, match="no unused click"):
+        consents.sign(founded_by("Ben", "Anna"))
