@@ -94,6 +94,7 @@ class ResultStore:
                 self.damaged.append(str(error))
             else:
                 self._tables.setdefault(held.summary.chain_id, []).append(held)
+        self._loaded = {key: [*map(self._path, held)] for key, held in self._tables.items()}
         self._tables = {chain_id: merge(held) for chain_id, held in self._tables.items()}
         self._people: dict[bytes, People] = {}
         self._stacks: dict[tuple[bytes, bytes], dict[str, int]] = {}
@@ -409,11 +410,12 @@ class ResultStore:
                 write_atomic(self._path(held), _TAG, encode(held), replace=True)
         self._tables[chain_id] = new
         self._clear_caches()
-        kept = {held.id for held in new}
-        for held in old:
-            if held.id not in kept:
+        kept = {*map(self._path, new)}
+        # A power cut can bring back the file of a replaced result, which `old` does not have.
+        for path in dict.fromkeys((*self._loaded.pop(chain_id, ()), *map(self._path, old))):
+            if path not in kept:
                 with suppress(OSError):  # The next load merges the file away again.
-                    system.remove(self._path(held))
+                    system.remove(path)
 
     def _path(self, held: HeldResult) -> Path:
         return self._directory / f"{held.id.hex()}{SUFFIX}"

@@ -51,6 +51,17 @@ def test_higher_block_and_then_settled_roll_replace_a_result(
     assert len(list(tmp_path.iterdir())) == 1
 
 
+def test_replaced_result_that_a_power_cut_brought_back_is_deleted_with_its_table(
+    store: ResultStore, tmp_path: Path
+) -> None:
+    (path,) = tmp_path.iterdir()
+    replaced = path.read_bytes()
+    assert store.add(result_of("first", {"me": 10}, height=2), OWN)
+    path.write_bytes(replaced)
+    ResultStore(tmp_path, ME).discard(FIRST.summary.chain_id)
+    assert ResultStore(tmp_path, ME).all() == []
+
+
 def test_new_evidence_replaces_that_of_the_same_summary_only_if_verified(
     store: ResultStore,
 ) -> None:
