@@ -473,17 +473,17 @@ class TablePlace(Place):
         super().cancel()
 
     def _require_stopped(self, shown: str) -> None:
-        if self._runtime.replica.player is None:
-            raise OperatorError(Text("still_catching_up"))
         self.step()
+        if self._runtime.replica.player is None and not self._is_stopped:
+            raise OperatorError(Text("still_catching_up"))
         if not self._is_stopped:
             # Only a stopped table has a screen to click on, so the game has resumed since then.
             raise OperatorError(Text("offer_changed") if shown else GAME_IS_LIVE)
 
     @property
     def _is_stopped(self) -> bool:
-        if self._runtime.replica.player is None:
-            return False
+        if self._runtime.replica.player is None:  # The others may have left before it caught up.
+            return bool(self._other_tables.offers())
         has_ended = self._membership.has_ended
         return (
             has_ended

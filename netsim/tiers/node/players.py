@@ -307,7 +307,9 @@ class Player:
         view = await call(control.GetView())
         self._watch.see_table(view, link)
         self.has_looked, self._has_left = True, False
-        if view.me < 0 or view.own.removed:
+        if view.me < 0:
+            return self._choose_next_game(view) if view.offer else None
+        if view.own.removed:
             return None
         if view.offer is not None:  # The others' result is arriving, and must not count yet.
             await self._watch.read_standings()

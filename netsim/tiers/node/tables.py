@@ -256,7 +256,7 @@ class ObservedTables:
         if not table.visitors[host]:
             raise InvariantViolationError(f"consent: node {host} changes its validators, unasked")
         own = previous.blocks[: previous.stored_height(host)]
-        if previous.has_podium and own == previous.blocks and not table.has_ended:
+        if previous.has_podium and own == previous.blocks and not table.ledger.lifecycle.must_end:
             raise InvariantViolationError(f"reopened: node {host} plays on in a finished match")
         if own != table.blocks[: len(own)]:
             self.trace.count("discarded_branches")

@@ -130,6 +130,35 @@ def test_start_without_the_third_of_five_says_that_bets_may_be_lost() -> None:
 
 @pytest.mark.slow
 @pytest.mark.simulation
+def test_newcomer_who_never_caught_up_takes_the_offer_of_the_next_table() -> None:
+    receive = SimulatedRuntime._receive
+
+    def ignore_table_1(
+        runtime: SimulatedRuntime, frames: Sequence[tuple[PeerId, bytes]], now: Now
+    ) -> list[ReplicaEffect]:
+        return receive(runtime, frames if runtime._tables.of(runtime).number > 1 else [], now)
+
+    text = f"""
+    name = "late"
+    tier = "node"
+    duration = "60s"
+    nodes.count = 2
+    table.lobby = true
+    workload = {{ think = "4s", whims = ["browse"], {ALL_BUTTONS} }}
+    fault = [
+      {{ kind = "distraction", at = "0s", nodes = [1], for = "28s" }},
+      {{ kind = "crash", on = "approve_clicks", after = "1s", nodes = [1], for = "15s" }},
+      {{ kind = "end-game", on = "approve_clicks", after = "2s" }},
+    ]
+    """
+    with patch.object(SimulatedRuntime, "_receive", ignore_table_1):
+        outcome, run = simulate(parse_scenario(text), 1, trace_limit=10)
+    outcome.assert_ok()
+    assert texts(run.traces[0], "press", 1)[:2] == ["Join player 0", "Rejoin"]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
 def test_player_whose_bets_are_kept_out_is_offered_continue() -> None:
     receive = SimulatedRuntime._receive
 
