@@ -114,7 +114,7 @@ def member_notices(view: TableView) -> list[str]:
     for names, predicates in (
         ([p.name for p in active if not p.votes and not p.wants_vote and not p.cheated],
          ("is playing without voting", "are playing without voting")),
-        ([p.name for p in active if p.wants_vote and not p.votes],
+        ([p.name for p in active if p.wants_vote and not (p.votes or p.inactive)],
          ("is waiting to vote", "are waiting to vote")),
         ([p.name for p in view.players if p.removed], ("was removed", "were removed")),
     ):  # fmt: skip
@@ -128,7 +128,7 @@ def member_notices(view: TableView) -> list[str]:
     texts += [
         f"The table has lost contact with {player.name}'s node."
         for player in view.players
-        if player.votes and player.inactive
+        if (player.votes or player.wants_vote) and player.inactive
     ]
     texts += [join_request_text(request, view.buy_in) for request in view.join_requests]
     return [*texts, *seat_questions(view), *table_notices(view)]

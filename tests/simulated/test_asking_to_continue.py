@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 LID_AT = 6.9
 
 
-class Evening:
+class ClosedLids:
     """Runs a table at which the last computers sleep, and notes what each player sees and when.
 
     Times are seconds after the lids close, on a clock that stops while its computer sleeps.
@@ -72,51 +72,51 @@ class Evening:
 def test_one_click_each_lets_a_tap_count_within_20_seconds(
     count: int, asleep: list[int], transport: str
 ) -> None:
-    evening = Evening(clicks=True)
-    evening.run(count, asleep, 100, 20, f'link.transport = "{transport}"\nworkload.reaction = "3s"')
+    lids = ClosedLids(clicks=True)
+    lids.run(count, asleep, 100, 20, f'link.transport = "{transport}"\nworkload.reaction = "3s"')
     for index in range(asleep[0]):
-        assert 10 <= evening.asked_at[index] < evening.tap_counted_at[index] <= 20
+        assert 10 <= lids.asked_at[index] < lids.tap_counted_at[index] <= 20
 
 
 @pytest.mark.parametrize("transport", ["tcp", "udp"])
 @pytest.mark.parametrize("asleep", [0, 1])
 def test_absence_of_under_10_seconds_asks_nobody(asleep: int, transport: str) -> None:
-    evening = Evening()
-    evening.run(2, [asleep], 9.9, 16, f'link.transport = "{transport}"')
-    assert not evening.asked_at
+    lids = ClosedLids()
+    lids.run(2, [asleep], 9.9, 16, f'link.transport = "{transport}"')
+    assert not lids.asked_at
 
 
 def test_question_is_withdrawn_on_her_return_and_she_is_not_asked() -> None:
-    evening = Evening()
-    evening.run(2, [1], 40, 50)
-    assert list(evening.asked_at) == [0]
-    assert evening.last_seen == {0: NextGameView(), 1: NextGameView()}
+    lids = ClosedLids()
+    lids.run(2, [1], 40, 50)
+    assert list(lids.asked_at) == [0]
+    assert lids.last_seen == {0: NextGameView(), 1: NextGameView()}
 
 
 def test_computer_that_wakes_up_alone_first_looks_for_the_other() -> None:
-    evening = Evening()
-    evening.run(2, [1], 5, 40, '[[fault]]\nkind = "crash"\nat = "8s"\nnodes = [0]\nfor = "99s"')
-    assert 30 <= evening.asked_at[1] < 40
+    lids = ClosedLids()
+    lids.run(2, [1], 5, 40, '[[fault]]\nkind = "crash"\nat = "8s"\nnodes = [0]\nfor = "99s"')
+    assert 30 <= lids.asked_at[1] < 40
 
 
 def test_forwarded_link_may_be_silent_for_a_minute() -> None:
-    evening = Evening()
+    lids = ClosedLids()
     cut = '[[fault]]\nkind = "partition"\nat = "0s"\ngroups = [[0], [2]]\nfor = "200s"'
-    evening.run(3, [2], 100, 66, cut)
-    assert evening.asked_at[1] < 15
-    assert 60 <= evening.asked_at[0] < 66
+    lids.run(3, [2], 100, 66, cut)
+    assert lids.asked_at[1] < 15
+    assert 60 <= lids.asked_at[0] < 66
 
 
 def test_paused_table_keeps_the_button_and_asks_nothing() -> None:
-    evening = Evening(pauses=True)
-    evening.run(2, [1], 100, 45)
-    assert not evening.asked_at
-    assert (evening.last_seen[0].is_possible, evening.last_seen[0].text) == (True, "")
+    lids = ClosedLids(pauses=True)
+    lids.run(2, [1], 100, 45)
+    assert not lids.asked_at
+    assert (lids.last_seen[0].is_possible, lids.last_seen[0].text) == (True, "")
 
 
 def test_minority_keeps_the_button_and_is_told_that_the_others_may_play_on() -> None:
-    evening = Evening()
-    evening.run(4, [1, 2, 3], 100, 15)
-    assert not evening.asked_at
+    lids = ClosedLids()
+    lids.run(4, [1, 2, 3], 100, 15)
+    assert not lids.asked_at
     for words in ("may be playing on", "may be lost", "would be the house", "type `continue`"):
-        assert words in evening.last_seen[0].text
+        assert words in lids.last_seen[0].text

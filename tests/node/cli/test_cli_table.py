@@ -293,7 +293,7 @@ def test_players_found_a_table_at_their_terminals_and_one_is_left_out_admitted_a
     anna.type("let back ben")
     anna.read_until("ben may ask to join again")
     ben.type("continue")
-    ben.read_until("Yours is the only computer")
+    assert "waiting to vote" not in ben.read_until("ben is the house")
 
 
 @pytest.mark.slow

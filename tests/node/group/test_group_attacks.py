@@ -304,7 +304,7 @@ async def test_no_link_leads_back_to_a_table_that_the_player_has_continued(
         ann.join(link)
         assert (await ann.view()).chain == new.chain_id.hex()
 
-        bob.data_dir.make_current(old.chain_id)  # It does not matter which table seems the latest.
+        assert bob.data_dir.table_dir(old.chain_id).superseded.exists()
         games = list_games(bob.data_dir, bob.node.results)
         assert [game.table for game in games if game.unfinished_table] == [new]
         for table in (old, new):
