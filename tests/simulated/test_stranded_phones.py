@@ -32,7 +32,7 @@ workload = {{ think = "3s", reaction = "3s", buttons = {buttons} }}
 """
 
 
-class Evening:
+class Room:
     """A table at which only the test bets. All phones have scanned the code of computer 0."""
 
     def __init__(self, run: NodeTierRun) -> None:
@@ -68,7 +68,8 @@ class Evening:
 
     def suspend(self) -> None:
         """Make computer 0 leave the table as in a move, while its links stay up."""
-        assert isinstance(place := self.computers[0].place, TablePlace)
+        place = self.computers[0].place
+        assert isinstance(place, TablePlace)
         vars(place._move).update(has_left=True, may_go_back=lambda *_: False)
 
     def close_lid(self, seconds: int = 100) -> None:
@@ -82,8 +83,12 @@ async def until(condition: Callable[[], object], seconds: float = LIMIT_SECONDS)
             await trio.sleep(0.1)
 
 
+async def think_forever(*_: object) -> None:
+    await trio.sleep_forever()
+
+
 def play(
-    script: Callable[[Evening], Awaitable[None]],
+    script: Callable[[Room], Awaitable[None]],
     computers: int,
     phones: int = 1,
     *,
@@ -91,9 +96,9 @@ def play(
     continues: bool = False,
 ) -> None:
     async def direct(run: NodeTierRun) -> None:
-        evening = Evening(run)
-        await until(evening.is_ready, 40)
-        await script(evening)
+        room = Room(run)
+        await until(room.is_ready, 40)
+        await script(room)
         has_finished.set()
 
     has_finished = trio.Event()
@@ -105,65 +110,65 @@ def play(
     )
     with (
         patch.object(NodeTierRun, "_heal_and_check_liveness", direct),
-        patch.object(Party, "think", lambda *_: trio.sleep_forever()),
+        patch.object(Party, "think", think_forever),
     ):
         outcome, _ = simulate(parse_scenario(text), 1)
     assert (outcome.violations, has_finished.is_set()) == ((), True)
 
 
-@pytest.mark.parametrize("fault", [Evening.cut_peers, Evening.halt, Evening.suspend])
-def test_phone_bets_through_a_fallback_in_time(fault: Callable[[Evening], object]) -> None:
-    async def script(evening: Evening) -> None:
-        (phone,) = evening.phones
-        fault(evening)
+@pytest.mark.parametrize("fault", [Room.cut_peers, Room.halt, Room.suspend])
+def test_phone_bets_through_a_fallback_in_time(fault: Callable[[Room], object]) -> None:
+    async def script(room: Room) -> None:
+        (phone,) = room.phones
+        fault(room)
         with trio.fail_after(LIMIT_SECONDS):
             await until(lambda: phone.document["service"] == "cut_off")
-            await until(evening.have_all_left)
+            await until(room.have_all_left)
             _, results = await phone.submit([Sit(0), PASS_BET])
         assert not results[1]["refused"]
 
     play(script, 4)
 
 
-@pytest.mark.parametrize("fault", [Evening.cut_peers, Evening.close_lid])
+@pytest.mark.parametrize("fault", [Room.cut_peers, Room.close_lid])
 def test_crowd_spreads_over_the_fallbacks_with_one_new_socket_each(
-    fault: Callable[[Evening], object], monkeypatch: pytest.MonkeyPatch
+    fault: Callable[[Room], object], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    async def script(evening: Evening) -> None:
+    async def script(room: Room) -> None:
         await trio.sleep(2)  # The sockets get a crowd's timeout of 25 s.
-        sockets = [phone.browser.sockets_ended + 1 for phone in evening.phones]
-        fault(evening)
-        await until(evening.have_all_left)
+        sockets = [phone.browser.sockets_ended + 1 for phone in room.phones]
+        fault(room)
+        await until(room.have_all_left)
         await trio.sleep(10)
-        assert len(set(evening.servers())) > 1
-        assert [phone.browser.sockets_ended for phone in evening.phones] == sockets
+        assert len(set(room.servers())) > 1
+        assert [phone.browser.sockets_ended for phone in room.phones] == sockets
 
     monkeypatch.setattr("node.web.api.live.LARGE_CROWD", 0)
     play(script, 4, 5, is_hall=True)
 
 
 def test_phone_returns_to_its_computer_only_once_that_plays_steadily() -> None:
-    async def script(evening: Evening) -> None:
-        heal, place = evening.cut_peers(), evening.computers[0].place
-        await until(evening.have_all_left)
+    async def script(room: Room) -> None:
+        heal, place = room.cut_peers(), room.computers[0].place
+        await until(room.have_all_left)
         heal()
         await until(lambda: isinstance(place, TablePlace) and place.is_live)
         await trio.sleep(STEADY_SECONDS - 1)
-        assert evening.have_all_left()
-        await until(lambda: evening.servers() == [0])
+        assert room.have_all_left()
+        await until(lambda: room.servers() == [0])
 
     play(script, 4)
 
 
 def test_phone_follows_a_locked_game_and_never_shows_the_table_that_was_left() -> None:
-    async def script(evening: Evening) -> None:
-        (phone,) = evening.phones
+    async def script(room: Room) -> None:
+        (phone,) = room.phones
         await phone.submit([Sit(0), PASS_BET])
-        await evening.computers[0].call(Submit((SetLocked(1),)))
+        await room.computers[0].call(Submit((SetLocked(1),)))
         old, slot = phone.document["chain"], phone.view["me"]
         phone.codes_used.clear()
-        evening.close_lid(25)
-        evening.run.party.distract(0, 200)
+        room.close_lid(25)
+        room.run.party.distract(0, 200)
         with trio.fail_after(LIMIT_SECONDS):
             with pytest.raises(MovedError) as moved:
                 await phone.submit([PASS_BET])
@@ -174,7 +179,7 @@ def test_phone_follows_a_locked_game_and_never_shows_the_table_that_was_left() -
         sockets = phone.browser.sockets_ended
         await trio.sleep(25)  # Its computer wakes up, and believes that it still has its links.
         assert phone.browser.sockets_ended == sockets
-        for computer in evening.computers[1:]:
+        for computer in room.computers[1:]:
             computer.crash()
         with pytest.raises(trio.TooSlowError):
             await until(lambda: phone.document.get("chain") == old)
