@@ -71,7 +71,7 @@ class Meeting(msgspec.Struct, frozen=True, kw_only=True):
         """By how many computers the other branch is larger. It is negative if that is smaller."""
         own, other = self.own, self.other
         here = set(own.founders)
-        there = {self.computers.get(member.identity) for member in other.descriptor.members}
+        there = {self.computers.get(member.identity, "") for member in other.descriptor.members}
         if other.origin_in(own):
             here = set(own.dealers) - there
         elif origin := own.origin_in(other):

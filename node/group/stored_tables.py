@@ -19,7 +19,7 @@ from node.replica.genesis import RULES_VERSION
 from node.replica.replica import Replica
 from node.results.result_keeper import ResultKeeper, is_stored
 from node.results.result_store import ResultStore
-from node.results.stored_games import STORE_FILE, StoredGame, list_games
+from node.results.stored_games import StoredGame, list_games
 from node.runtime.runtime import replica_setup
 from node.storage.config import DataDir
 from node.storage.encryption import read_own_shares, without_secrets
@@ -30,7 +30,7 @@ from node.storage.internet import (
 )
 from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
-from node.storage.store import Store
+from node.storage.store import STORE_FILE, Store
 from node.storage.table_file import Table, load_table, save_table
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 

@@ -331,6 +331,27 @@ async def test_equal_halves_that_all_click_at_once_end_at_one_table(
         assert (await together(*players)).chain == min(chains)
 
 
+async def test_move_to_an_equal_half_waits_for_a_slow_computer_that_may_be_leaving_it(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, *others = await group.table("Anna", "Ben", "Carla", "Dora")
+        _, chain = await split([anna, ben], others)
+        place = table_of(anna).place
+        heard = place.group.peers.presences
+        await until(lambda: sum(bool(each.online) for each in heard().values()) == 2)
+        await place.continue_game("", "", ())
+        inviter = place._seat_request.inviter
+        (slow,) = (other for other in others if other.keys.identity.public_key != inviter)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr(table_of(slow).place, "step", lambda: None)
+            await place.stepped.wait_for(lambda _: heard()[inviter].answer)
+            answered = place.stepped.value
+            await until(lambda: bool(place.next_table) or place.stepped.value > answered + 4)
+            assert place.next_table is None
+        await anna.view(lambda view: view.chain == chain)
+
+
 @pytest.mark.parametrize("finishes", [False, True])
 async def test_majority_is_only_told_and_a_finished_game_never_reopens(
     tmp_path: Path, finishes: bool
@@ -361,8 +382,9 @@ async def test_founder_that_signs_and_crashes_finds_the_successor(
         host, founder = sorted(players, key=lambda player: player.keys.identity.public_key)
         await carla.go_home()
         crash_when_storing(founder, monkeypatch, has_stored=False)
+        old = await host.view()
         for player in players:
-            old = await player.view(lambda view: view.next_game.computers == ("Anna", "Ben"))
+            await player.view(lambda view: view.next_game.computers == ("Anna", "Ben"))
             await player.control.call(NextGame())
         assert "battery" in await founder.error()
         assert has_left(founder, old)
