@@ -20,6 +20,7 @@ from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, 
 from consensus.protocol.messages import Body, Header, block_hash
 from netsim.checkers import house_edge
 from netsim.checkers.blocks import MoveHeader
+from netsim.checkers.dice_reference import dice_from_proof, tagged_hash
 from netsim.checkers.game_reference import GameReference, Resolution
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.lifecycle import LifecycleChecker
@@ -776,7 +777,7 @@ class AccountingChecker:
         if len(join) != 32:
             (identity, *keys, nickname), is_guest, _proof = _decode(parse_envelope(join).payload)
             fields = identity, nickname, *keys, is_guest
-            request_id = _hash(b"join-request", encoding.encode(fields))
+            request_id = tagged_hash(b"join-request", encoding.encode(fields))
             self._applicants[request_id] = identity, is_guest
         if request_id not in self._applicants:
             raise InvariantViolationError(f"validity: player {player} approved an unknown request")
@@ -977,20 +978,3 @@ class AccountingChecker:
 
 def _decode(data: bytes) -> Any:  # noqa: ANN401  (decodes without a schema)
     return encoding.decode(data)
-
-
-def _hash(tag: bytes, data: bytes) -> bytes:
-    return hashlib.sha256(bytes((len(tag),)) + tag + data).digest()
-
-
-def dice_from_proof(proof: bytes, serial: int, number: int, game: GameReference) -> tuple[int, ...]:
-    """Compute the dice of roll `number` in session `serial` from the roll proof."""
-    seed = _hash(b"roll", proof)
-    seed = _hash(b"dice", seed + serial.to_bytes(8, "big") + number.to_bytes(8, "big"))
-    stream, sides, block = seed, list[int](), 0
-    while True:
-        sides += [byte % 6 + 1 for byte in stream if byte < 252]
-        if len(sides) >= (count := len(game.rolls[0])):
-            return tuple(sides[:count])
-        block += 1
-        stream = _hash(game.dice_tag, seed + block.to_bytes(4, "big"))

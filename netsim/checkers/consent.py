@@ -60,18 +60,18 @@ class Consents:
         Its screen must have shown exactly the founders. A click that leaves somebody out can also
         refer to the screen of an earlier click, and a removal has no screen.
         """
-        founders = {member.nickname for member in descriptor.members}
+        signers = {member.nickname for member in descriptor.members}
         recent = self._foundings[self._first_unused :]
         left_out = {name for click in recent for name in click.without}
         for click in reversed(self._unsigned):
             screens = [{*each.computers} for each in (recent if click.without else [click])]
-            is_shown = any(shown - left_out <= founders <= (shown or founders) for shown in screens)
-            if click.continues and is_shown and founders.isdisjoint(click.without):
+            is_shown = any(shown - left_out <= signers <= (shown or signers) for shown in screens)
+            if click.continues and is_shown and signers.isdisjoint(click.without):
                 self._unsigned.remove(click)
                 self.signed[descriptor] = click
                 return
         raise InvariantViolationError(
-            f"consent: {self._name} has no unused click to continue with {sorted(founders)}"
+            f"consent: {self._name} has no unused click to continue with {sorted(signers)}"
         )
 
     def follow(self, names: Collection[str]) -> None:

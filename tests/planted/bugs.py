@@ -47,6 +47,7 @@ from consensus.simplex.views import Views
 from consensus.simplex.votes import Tally
 from netsim.checkers import accounting
 from netsim.checkers.dice_fairness import validate_dice
+from netsim.checkers.dice_reference import dice_from_proof
 from netsim.checkers.house_edge import ALL_TABLES, Sums, combine_sums, validate_edges
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.runner.patcher import Patcher
@@ -325,7 +326,7 @@ def _loaded_dice(patcher: Patcher) -> None:
 @bug("four-sided-dice", rule="unfair", scenario="no-faults", seeds=25)
 def _four_sided_dice(patcher: Patcher) -> None:
     """The dice have four sides."""
-    roll_dice, checker_roll = dice.roll_dice, accounting.dice_from_proof
+    roll_dice, checker_roll = dice.roll_dice, dice_from_proof
 
     def four_sided(seed: bytes, count: int, tag: str) -> tuple[int, ...]:
         return tuple((side + 2) // 2 for side in roll_dice(seed, count, tag))
@@ -346,7 +347,7 @@ def _pass_line_bias(patcher: Patcher) -> None:
     On a come-out roll, each pair becomes a seven. With a point on, each seven becomes a pair. The
     overall frequencies of the outcomes thus stay nearly uniform.
     """
-    roll_dice, checker_roll = dice.roll_dice, accounting.dice_from_proof
+    roll_dice, checker_roll = dice.roll_dice, dice_from_proof
     roll_session = node.game.state._roll_dice
     check = accounting.AccountingChecker._check_dice
     point = [0]

@@ -70,7 +70,7 @@ def test_timed_game_keeps_the_short_window_and_ends_with_its_last_hand(
 ) -> None:
     if target:
         monkeypatch.setattr(f"node.game.{target}", bug)
-    seed = 2  # A hand has to end between 10 and 60 s, or a short minute changes nothing.
+    seed = 1  # A hand has to end between 10 and 60 s, or a short minute changes nothing.
     run = CoreTierRun(resolve(parse_scenario(TIMED), seed), seed)
     run.advance(150 * 10**6)
     if violation:

@@ -75,13 +75,14 @@ CONTAINERS = {
 PARTY = """
 name = "screens"
 tier = "node"
-duration = "12s"
+duration = "18s"
 nodes.count = 2
 workload.think = "1s"
 """
 MATCH = """
 table = {lobby = true, guests = [0, 0], rules = ["hands=1", "betting_min_ms=1000"]}
 limits.small_screens = true
+liveness = {podiums = 1, within = "300s"}
 """
 CASINO = """
 table = {guests = [0], rules = ["betting_min_ms=1000", "rake_bp=300", "minutes=5"]}
@@ -184,7 +185,7 @@ def samples() -> list[Sample]:
         for game in MATCH, CASINO, SICBO:
             outcome, _ = simulate(parse_scenario(PARTY + game), 0)
             assert not outcome.violations
-            assert outcome.counters["reports_checked"]
+            assert outcome.counters.get("reports_checked"), game
     return found
 
 

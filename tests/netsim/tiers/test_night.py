@@ -101,9 +101,9 @@ def test_player_who_has_pressed_continue_in_vain_takes_an_offer() -> None:
         has_moved = runtime is not None and runtime.table.descriptor.continues
         return await choose(player) if has_moved or player.computer.index != 1 else None
 
-    fault = '[[fault]]\nkind = "partition"\non = "rolls"\ngroups = [[0], [1, 2]]\nfor = "42s"'
+    fault = '[[fault]]\nkind = "partition"\non = "rolls"\ngroups = [[0], [1, 2]]\nfor = "24s"'
     with patch.object(Player, "_choose", hesitate):
-        outcome, events = play(f"{ALL_BUTTONS}\n{fault}", "60s", nodes=3, think="3s")
+        outcome, events = play(f"{ALL_BUTTONS}\n{fault}", "45s", nodes=3, think="3s")
     outcome.assert_ok()
     presses = [text for text in texts(events, "press", 2) if text != "Confirm a result"]
     assert presses[:2] == ["Continue", "Rejoin"]

@@ -24,6 +24,7 @@ LEFT_OUT = {
     "The people do the same with another request, or in the protocol's form.": (
         "GetApp GetTable SendOperations SitOperation BetOperation CallOperation RollOperation"
     ),
+    "A phone makes it, but by its path.": "GetService",
     "It only serves to draw the page.": "GetTableForm CheckTable GetFailoverFrame",
     "It needs real hardware, servers, logs or processes.": (
         "SetBluetooth CheckConnections SwitchToInternet SetSite CheckPublicUrl SetPublicUrl "
