@@ -360,7 +360,9 @@ class Lobby:
 
     def _may_add(self, identity: bytes, name: str, situation: Situation) -> bool:
         is_left_out = identity in self.last_click.consent.left_out
-        return situation.roster.knows(Entry(identity, name)) and not is_left_out
+        # Founders with different rosters must find the same host. A move asks again in any case.
+        is_move = bool(self.last_click.consent.terms.continues)
+        return (is_move or situation.roster.knows(Entry(identity, name))) and not is_left_out
 
     def _host(self, situation: Situation) -> bytes:
         return situation.host or min(self._listed)

@@ -497,13 +497,20 @@ class TablePlace(Place):
 
         The agreement is withdrawn when the current table recovers. Once this node has signed the
         new table's descriptor, only a roll counts as recovery. An agreement to continue alone is
-        also withdrawn when the player could join another table of the group.
+        also withdrawn when the player could join another table of the group. So is one to continue
+        with a computer that has continued without this node.
         """
         if (click := self._lobby.click) is None:
             return
         is_alone = len(click.screen.computers) == 1 and click.consent.terms == self._same_terms
         is_moot = has_rolled or not (self._is_stopped or click.consent.accept)
-        if is_moot or (is_alone and self._other_tables.offers()):
+        offers, awaited = self._other_tables.offers(), {c.identity for c in click.screen.computers}
+        is_overtaken = click.consent.terms.continues and any(
+            self._own.member not in offer.meeting.other.descriptor.members
+            for offer in offers
+            if offer.meeting is not None and offer.inviter in awaited
+        )
+        if is_moot or is_overtaken or (is_alone and offers):
             self._lobby.cancel()
 
     @override
