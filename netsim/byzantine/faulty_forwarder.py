@@ -8,7 +8,8 @@ from collections.abc import Callable, Sequence
 
 from consensus.protocol.effects import Send
 from netsim.model.virtual_sockets import VirtualNetwork
-from netsim.scenario.schema import FaultyForwarder, Forwards
+from netsim.scenario.cheats import Forwards
+from netsim.scenario.schema import FaultyForwarder
 from node.network.forwarding import FIRST_RECORD_BYTES, HEADER_BYTES, Direction
 from node.replica.effects import ReplicaEffect
 

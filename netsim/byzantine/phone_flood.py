@@ -16,6 +16,7 @@ from consensus.protocol.messages import FrameType, frame
 from netsim.byzantine.scripted import CheatDriver
 from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.scenario import schema as s
+from netsim.scenario.cheats import Tactic
 from node.game import operations as game
 from node.game.craps.bets import CrapsBet
 from node.game.session import Phase
@@ -76,7 +77,7 @@ class _Phone(msgspec.Struct):
 class _Wave(msgspec.Struct, frozen=True):
     """What the seed has drawn for one wave. Each action has one of the `variants`."""
 
-    tactics: Sequence[s.Tactic]
+    tactics: Sequence[Tactic]
     variants: Sequence[Sequence[AnyOperation]]
     batch_size: int
 
@@ -160,7 +161,7 @@ class PhoneFloodAttack:
 
     # Waves.
 
-    def _draw_wave(self, tactics: Sequence[s.Tactic]) -> _Wave:
+    def _draw_wave(self, tactics: Sequence[Tactic]) -> _Wave:
         rng = self._rng
         shapes = (self._smallest, self._longest, self._mixed, *[self._heaviest] * 3)
         kinds = rng.sample(shapes, rng.choice((1, 1, 1, 2)))

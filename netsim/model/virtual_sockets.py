@@ -89,6 +89,8 @@ class VirtualNetwork(trio.abc.SocketFactory):
         self.listeners: dict[tuple[int, int], VirtualSocket] = {}
         """The listening TCP sockets, by host and port."""
         self.open: list[VirtualSocket] = []
+        self.on_message: Callable[[int], None] = lambda _sender: None
+        """Called just before a segment with data leaves one computer for another."""
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = 0
         self._scheduled = trio.Event()
@@ -131,6 +133,9 @@ class VirtualNetwork(trio.abc.SocketFactory):
         resend = partial(self.send_segment, a, b, stream, data, arrive)
 
         flow = (a, b, stream)
+        is_checked = a in self.phones or b in self.phones
+        if data and not (is_checked or (a, b) in self.model.blocked):
+            self.on_message(a)
         if (a, b) in self.model.blocked or flow in self._waiting_segments:
             self._waiting_segments.setdefault(flow, []).append(resend)
             return
@@ -139,7 +144,6 @@ class VirtualNetwork(trio.abc.SocketFactory):
             self._waiting_segments[flow] = [resend]
             self.at(self.now_us + self.model.retry_us(), lambda: self._release(flow))
             return
-        is_checked = a in self.phones or b in self.phones
         for at_us, integrity in deliveries:
             self.at(at_us, partial(arrive, data if is_checked else integrity.apply_to(data)))
 
@@ -189,6 +193,11 @@ class VirtualNetwork(trio.abc.SocketFactory):
     def _release(self, flow: tuple[int, int, "VirtualSocket"]) -> None:
         for resend in self._waiting_segments.pop(flow, []):
             resend()
+
+    def discard_unsent(self, host: int) -> None:
+        """Drop the segments that still wait at `host`. The caller then closes its sockets."""
+        for flow in [flow for flow in self._waiting_segments if flow[0] == host]:
+            del self._waiting_segments[flow]
 
     def reset_connections(self, hosts: Sequence[int]) -> int:
         """Reset all TCP connections of `hosts`, and return the number of connections."""

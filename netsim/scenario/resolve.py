@@ -14,6 +14,7 @@ from msgspec.structs import asdict, replace
 
 from netsim.model.distributions import DURATION_US_MAX, Duration, DurationDistribution, Window
 from netsim.scenario import schema as s
+from netsim.scenario.cheats import Tactic
 from netsim.scenario.targets import FRAME_KINDS
 
 CRASH_EFFECTS_MAX = 8
@@ -32,7 +33,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
     s.Meddle, s.Censor, s.FaultyForwarder, s.PhoneFlood, s.ClosedLid, s.PhoneOffline,
-    s.PhoneReload, s.Distraction, s.GateCrasher,
+    s.PhoneReload, s.Distraction, s.GateCrasher, s.FaultyFounder,
 )  # fmt: skip
 """Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 
@@ -319,7 +320,7 @@ def _resolve_occurrence(
 def _resolve_phone_flood(flood: s.PhoneFlood, rng: random.Random) -> s.PhoneFlood:
     tactics = flood.tactics
     if tactics == "some":
-        tactics = tuple(each for each in get_args(s.Tactic) if rng.random() < TACTIC_SHARE)
+        tactics = tuple(each for each in get_args(Tactic) if rng.random() < TACTIC_SHARE)
     phones, actions = rng.choice(flood.phones), rng.choice(flood.actions)
     return replace(flood, phones=(phones,), actions=(actions,), tactics=tactics)
 

@@ -26,8 +26,9 @@ from netsim.model.distributions import (
 from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
 from netsim.scenario.buttons import WHIMS
+from netsim.scenario.cheats import Forwards, FounderCheat, Tactic
 from netsim.scenario.plugin_file import PluginFile
-from netsim.scenario.targets import FRAME_KINDS, NODE_TIER_EVENTS
+from netsim.scenario.targets import FRAME_KINDS, NODE_TIER_EVENTS, NODE_TIER_ROLES
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.errors import OperatorError
 from node.game.params import GUESTS_MAX, GameParams, JoinRule
@@ -68,10 +69,9 @@ Speed = Annotated[float, msgspec.Meta(ge=0.001, le=1_000)]
 Range: TypeAlias = tuple[Probability, Probability]
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
 Node = Annotated[int, msgspec.Meta(ge=0, lt=TABLE_MAX)]
-Role: TypeAlias = Literal["leader", "next-leader", "shooter", "host", "decider"]
+Role: TypeAlias = Literal["leader", "next-leader", "shooter", "host", "decider", "sender"]
 Nodes: TypeAlias = tuple[Node, ...] | Literal["random", "all", Role]
 ROLES: tuple[Role, ...] = get_args(Role)
-_NODE_TIER_ROLES = "host", "decider"
 Button: TypeAlias = Literal["play-again", "continue", "offer"]
 Tier: TypeAlias = Literal["core", "node", "process"]
 PROCESS_NODES_MAX = 16
@@ -658,9 +658,6 @@ class VersionChange(NodeFault, tag="version", frozen=True):
     adds: Probability = 0.3
 
 
-Forwards = Literal["honest", "delay", "delay-large", "stall", "trickle", "drop", "close", "cut"]
-
-
 class FaultyForwarder(NodeFault, tag="faulty-forwarder", frozen=True):
     """Full nodes send no votes or blocks, and mistreat the links that they forward for others.
 
@@ -694,6 +691,19 @@ class FaultyLeader(NodeFault, tag="faulty-leader", frozen=True):
     delay: Duration = Duration(1_000_000)
 
 
+class FaultyFounder(NodeFault, tag="faulty-founder", frozen=True):
+    """Full nodes cheat when a game moves to a new table. They sign nothing, and offer no results.
+
+    Attributes:
+        behavior: With `two-drafts`, a host replaces its draft once that is signed. A `forged-start`
+            or `forged-checkpoint` takes 500 chips from another player. A `stale-checkpoint` is the
+            table's start, and with a `hidden-settlement` the last roll seems to be pending. With a
+            `withheld-share`, the node also learns the dice and keeps them to itself.
+    """
+
+    behavior: FounderCheat = "withheld-signature"
+
+
 class NewMember(Fault, tag="join", frozen=True):
     """A new member is admitted to the table, catches up, and requests to become a validator.
 
@@ -722,11 +732,6 @@ class GameEnd(Fault, tag="end-game", frozen=True):
 
 class FollowerFlood(Fault, tag="follower-flood", frozen=True):
     """All newcomers are admitted as non-validators, and flood every node with block requests."""
-
-
-Tactic: TypeAlias = Literal[
-    "store", "call", "in-turn", "hold-dice", "equivocate", "show-some", "own-blocks", "silent"
-]
 
 
 class PhoneFlood(Fault, tag="phone-flood", frozen=True):
@@ -855,7 +860,7 @@ AnyFault: TypeAlias = (
     | VersionChange | NewMember | Departure | Removal | GameEnd | FollowerFlood | DegradedRelay
     | RelayDown | RelayDisconnect | FaultyLeader | FaultyForwarder | Distance | HonestRestore
     | OmitFrames | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor | PhoneFlood
-    | ClosedLid | PhoneOffline | PhoneReload | Distraction | GateCrasher
+    | ClosedLid | PhoneOffline | PhoneReload | Distraction | GateCrasher | FaultyFounder
 )  # fmt: skip
 
 
@@ -1378,7 +1383,7 @@ def with_table_size(scenario: Scenario, size: int) -> Scenario:
 
 
 NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
-_PARTY_FAULTS = (ClosedLid, PhoneFault, Distraction, GateCrasher)
+_PARTY_FAULTS = (ClosedLid, PhoneFault, Distraction, GateCrasher, FaultyFounder)
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
     "node": (
         *NETWORK_FAULTS, Crash, Pause, SlowHost, ClockStep, VersionChange, RelayFault,
@@ -1541,9 +1546,11 @@ def _validate_aim(scenario: Scenario, fault: Fault, path: str) -> Iterator[tuple
         yield path, "nth and after need an event in `on`"
     if scenario.tier == "process" and (fault.on or role):
         yield f"{path}.{'on' if fault.on else 'nodes'}", "events and roles need tier core or node"
-    if scenario.tier == "core" and (fault.on in NODE_TIER_EVENTS or role in _NODE_TIER_ROLES):
-        key, value = ("nodes", role) if role in _NODE_TIER_ROLES else ("on", fault.on)
+    if scenario.tier == "core" and (fault.on in NODE_TIER_EVENTS or role in NODE_TIER_ROLES):
+        key, value = ("nodes", role) if role in NODE_TIER_ROLES else ("on", fault.on)
         yield f"{path}.{key}", f"{value} needs tier node"
+    if role == "sender" and (fault.on != "messages" or fault.after.mean_us):
+        yield f"{path}.nodes", "sender needs the event messages, and no delay in `after`"
     if fault.on and isinstance(fault, HonestRestore):
         yield f"{path}.on", "the backup precedes the fault, so an honest-restore needs a time"
     is_fixed = isinstance(fault, HonestRestore | FaultyLeader | FaultyForwarder)

@@ -16,6 +16,7 @@ EVENTS: Mapping[str, str] = {
     "tables": "A node opens a table that no node has opened before. Node tier only.",
     "moves": "A node opens a new table that continues a game. Node tier only.",
     "pipelines": "A node stores a block whose parent it does not know as final. Node tier only.",
+    "messages": "A computer is about to send a TCP segment to another one. Node tier only.",
     "decisions": "A node has accepted a decision that must outlast a restart. Node tier only.",
 }
 """The events that can trigger a fault, each with its description.
@@ -23,6 +24,7 @@ EVENTS: Mapping[str, str] = {
 An event counts once, at the moment when the first node reports it.
 """
 NODE_TIER_EVENTS = (*CLICKS, *(name for name in EVENTS if "Node tier only" in EVENTS[name]))
+NODE_TIER_ROLES = "host", "decider", "sender"
 FRAME_KINDS = tuple(
     kind.name.lower().replace("_", "-")
     for kind in (*VoteKind, *sorted({*ENVELOPE_TYPES, *RECORD_TYPES}))

@@ -187,7 +187,8 @@ def _faults() -> Iterator[str]:
         "the `shooter` of the first session. In the node tier, they are those of the newest table "
         "in use. That tier also has the `host`: the node that runs the lobby, or at a table the "
         "one that will draft the next table. Its `decider` is the node of the latest of the "
-        "`decisions`. [Aim a fault](../how-to/aim-a-fault.md) has examples."
+        "`decisions`, and its `sender` that of the message at which the fault starts. "
+        "[Aim a fault](../how-to/aim-a-fault.md) has examples."
     )
     yield "### Kinds of frame"
     names = ", ".join(f"`{name}`" for name in FRAME_KINDS)

@@ -9,6 +9,7 @@ import segno  # noqa: F401  (its import reads the environment, which a running s
 import trio
 
 from netsim.byzantine.faulty_forwarder import ForwarderAttack
+from netsim.byzantine.faulty_founder import FounderAttack
 from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.version_skew import VersionSkew
@@ -41,6 +42,7 @@ class Computer:
         skew: Rewrites its frames while it simulates another protocol version.
         attack: Rewrites its frames while it is a faulty leader.
         forwarder: Mistreats the links of others while it is a faulty forwarder.
+        founder: Rewrites its messages while it is a faulty founder.
         waits: When its player has waited for the result of an action or a roll.
         boots: How often the app has started.
         is_running: True from the start of the app until its crash.
@@ -56,6 +58,7 @@ class Computer:
         self.skew: VersionSkew | None = None
         self.attack: LeaderAttack | None = None
         self.forwarder: ForwarderAttack | None = None
+        self.founder: FounderAttack | None = None
         self.waits: list[Wait] = []
         self.boots = 0
         self.is_running = False

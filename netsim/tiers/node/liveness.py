@@ -88,6 +88,9 @@ class Recovery:
         for (own, players), (table, others) in permutations(parts.items(), 2):
             host, *company = (player.computer.index for player in players)
             is_near = any(self._lan.is_shared_by(host, each.computer.index) for each in others)
+            is_reopened = own.game == table.game and table.has_ended and not own.has_ended
+            if is_near and is_reopened and len(others) > len(players):
+                yield f"split: node {host} plays on in a game that table {table.number} has ended"
             if table.has_ended or not is_near:
                 continue
             if own.game == table.game and not own.has_ended:

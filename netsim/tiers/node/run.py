@@ -28,6 +28,7 @@ from typing_extensions import override
 
 from consensus.protocol.effects import Send
 from netsim.byzantine.faulty_forwarder import ForwarderAttack
+from netsim.byzantine.faulty_founder import FounderAttack, cheating_founders
 from netsim.byzantine.faulty_leader import LeaderAttack
 from netsim.checkers.consent import Consents, Founding
 from netsim.checkers.custom import TICK_MS
@@ -110,6 +111,8 @@ class NodeTierRun(TableRun):
             self._model, datagrams=link.transport == "udp", routers=link.nat,
             phones=range(n, self._model.nodes),
         )  # fmt: skip
+        self.network.on_message = self._on_message
+        self._sender = 0
         self._lan = VirtualLan(self.network)
         self.relays = Relays(scenario.relays, self.make_rng("relays"))
         self.computers = [
@@ -243,6 +246,7 @@ class NodeTierRun(TableRun):
             simulated_syncs(),
             self._lan.installed(),
             GroupMessages(self.party).installed(),
+            cheating_founders(lambda key: self.computers[self.tables.hosts.numbers[key]].founder),
             self.relays.brokers.installed(),
             # A node only logs a bug in the handler of a request or a link, and keeps running.
             patch.object(logging.Logger, "exception", fail),
@@ -314,14 +318,28 @@ class NodeTierRun(TableRun):
 
     # Faults.
 
+    def _on_message(self, sender: int) -> None:
+        self._sender = sender
+        self.log.on_event("messages")
+
+    async def _wait_for_event(self, injection: Injection) -> None:
+        fault, event = injection.fault, trio.Event()
+
+        def on_event() -> None:
+            if s.role_of(fault) == "sender":  # The message waits for the fault to start.
+                injection.fault = replace(fault, nodes=(self._sender,))
+                self._take_offline(self._sender, self.network.now_us + 1)
+            event.set()
+
+        self.log.wait_for_event(fault, on_event)
+        await event.wait()
+        await trio.sleep(fault.after.mean_us / 1_000_000)
+
     async def _inject(self, injection: Injection) -> None:
         log, fault = self.log, injection.fault
         await trio.sleep(fault.at.first_us / 1_000_000)
         if fault.on:
-            event = trio.Event()
-            log.wait_for_event(fault, event.set)
-            await event.wait()
-            await trio.sleep(fault.after.mean_us / 1_000_000)
+            await self._wait_for_event(injection)
         if not log.aim(injection):
             return
         nodes = s.listed_nodes(injection.fault)
@@ -340,7 +358,13 @@ class NodeTierRun(TableRun):
                     self.network.at(end_us, partial(log.stop, log.start(injection, index)))
             case s.GateCrasher():
                 await self._crash_gates(injection, seconds)
-            case s.SlowHost() | s.ClockStep() | s.FaultyLeader() | s.FaultyForwarder():
+            case (
+                s.SlowHost()
+                | s.ClockStep()
+                | s.FaultyLeader()
+                | s.FaultyForwarder()
+                | s.FaultyFounder()
+            ):
                 ends = [self._start_host_fault(self.computers[index], injection) for index in nodes]
                 await trio.sleep(seconds)
                 for end in ends:
@@ -432,6 +456,10 @@ class NodeTierRun(TableRun):
                 forwarder = node.forwarder = ForwarderAttack(fault, rng, self.network)
                 span = start(evidence=lambda: forwarder.frames, replaces=True)
                 return partial(stop, span, partial(setattr, node, "forwarder", None))
+            case s.FaultyFounder(behavior=behavior):
+                founder = node.founder = FounderAttack(behavior, self._fail)
+                span = start(evidence=lambda: founder.frames, replaces=True)
+                return partial(stop, span, partial(setattr, node, "founder", None))
             case _:
                 raise AssertionError(f"{injection.fault} is not a host fault")
 
@@ -487,6 +515,8 @@ class NodeTierRun(TableRun):
 
         def crash() -> None:
             if node.is_running and not has_crashed.is_set():
+                if injection.fault.on == "messages":
+                    self.network.discard_unsent(node.index)
                 self._crash(node)
                 self.log.start(injection, node.index, ends_at=("boot",))
                 has_crashed.set()
@@ -564,7 +594,7 @@ class NodeTierRun(TableRun):
             node.restart()
             node.process.resume()
             self._restore_speed(node)
-            node.attack = node.forwarder = node.skew = None
+            node.attack = node.forwarder = node.founder = node.skew = None
 
     async def _heal_and_check_liveness(self) -> None:
         await trio.sleep(self.scenario.heals_at.us / 1_000_000)

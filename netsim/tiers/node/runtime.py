@@ -136,6 +136,8 @@ class SimulatedRuntime(ProtocolRuntime):
             effects = list(computer.attack.rewrite(self.replica, effects))
         if computer.forwarder is not None:
             effects = computer.forwarder.silence(effects)
+        if computer.founder is not None:
+            effects = computer.founder.withhold(self.replica, effects)
         if computer.skew is not None:
             effects = list(_skewed(computer.skew, effects))
         self._observer.on_send(effects)

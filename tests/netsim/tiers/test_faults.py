@@ -41,6 +41,7 @@ KINDS = {
     "censor": CHEATER, "faulty-forwarder": NODE_1,
     "closed-lid": NODE_1, "distraction": NODE_1 + PHONE, "gate-crasher": NODE_1 + PHONE,
     "phone-offline": PHONE, "phone-reload": PHONE,
+    "faulty-founder": f'{NODE_1}behavior = "withheld-share"\n[workload]\nroll_every = "7s"',
     "phone-flood": 'phones = [2]\nactions = [10]\ntactics = ["hold-dice"]\n',
 }  # fmt: skip
 """The keys and sections with which each kind of fault must happen at a busy table."""
@@ -75,7 +76,8 @@ def test_every_kind_of_fault_has_a_case() -> None:
 @pytest.mark.parametrize(("kind", "tier"), kinds_and_tiers())
 def test_every_kind_of_fault_is_recorded_with_its_node_and_times(kind: str, tier: str) -> None:
     keys = KINDS[kind]
-    at_ms = 6_000 if kind == "gate-crasher" else 600  # It needs a QR code on the screen.
+    # These two need a QR code on the screen, and a roll.
+    at_ms = 6_000 if kind in {"gate-crasher", "faulty-founder"} else 600
     text = fault(kind, keys, at=f"{at_ms}ms", duration="1500ms")
     outcome, _ = simulate(scenario_of(text, tier, f"{at_ms + 3_400}ms"), 1, until_ms=at_ms + 2_900)
     assert not outcome.violations
@@ -84,7 +86,7 @@ def test_every_kind_of_fault_is_recorded_with_its_node_and_times(kind: str, tier
     assert (record.kind, record.nodes) == (kind, nodes)
     if kind not in NOT_FOR_A_TIME:
         restart_ms = 300 if (kind, tier) == ("version", "node") else 0
-        assert (record.start_ms, record.end_ms) == (600, 2_100 + restart_ms)
+        assert (record.start_ms, record.end_ms) == (at_ms, at_ms + 1_500 + restart_ms)
 
 
 @pytest.mark.parametrize("strategy", sorted(STRATEGIES))

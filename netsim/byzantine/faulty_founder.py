@@ -1,0 +1,148 @@
+"""The `faulty-founder` fault: a full node cheats while a game moves (PROTOCOL 15.6).
+
+The node's own decisions stay honest. Only what it tells its peers is changed.
+"""
+
+# A cheater may use the insides of its own node.
+# ruff: noqa: SLF001
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from unittest.mock import patch
+
+from msgspec.structs import replace
+
+from consensus.crypto.signing import verify
+from consensus.encoding import decode_as, digest, encode
+from consensus.protocol.effects import Send
+from consensus.protocol.messages import FrameType, Header, block_hash
+from netsim.checkers.invariants import InvariantViolationError
+from netsim.scenario.cheats import FounderCheat
+from node.group.downloads import chunk_for
+from node.group.peers import Peer
+from node.group.presence import Presence
+from node.group.table_place import TablePlace
+from node.proofs.checkpoint import Checkpoint, CheckpointProof, verify_checkpoint
+from node.proofs.replay import RefutedError
+from node.replica.effects import ReplicaEffect
+from node.replica.genesis import NONCE_BYTES, Descriptor
+from node.replica.replica import Replica
+from node.replica.state import ChainState, assemble_state, encode_snapshot
+from node.results.result_exchange import ResultExchange
+from node.results.summary import Result
+from node.storage.table_file import is_accepted_by
+
+STOLEN_CHIPS = 500
+_WITHOUT_SHARES = FrameType.VOTE, FrameType.CERTIFICATE, FrameType.STATUS, FrameType.ACTION
+
+
+@dataclass(slots=True)
+class FounderAttack:
+    """Changes the messages of one node, and checks what the honest founders sign in return.
+
+    Attributes:
+        behavior: The kind of cheating.
+        fail: Ends the run if one of them signs a false start. The node would handle an exception.
+        frames: How many messages the attack has withheld or changed.
+    """
+
+    behavior: FounderCheat
+    fail: Callable[[InvariantViolationError], None]
+    frames: int = 0
+    _drafts: dict[Descriptor, bool] = field(default_factory=dict)  # True if its start is false.
+    _has_signature: bool = False
+
+    def withhold(self, replica: Replica, effects: Sequence[ReplicaEffect]) -> list[ReplicaEffect]:
+        """Return a replica's effects, without the frames that could give away a withheld share."""
+        if self.behavior != "withheld-share" or not replica.final.closed:
+            return list(effects)
+        kept = [e for e in effects if not isinstance(e, Send) or e.frame[0] in _WITHOUT_SHARES]
+        self.frames += len(effects) - len(kept)
+        return kept
+
+    def rewrite(self, place: TablePlace, heard: Presence, presence: Presence) -> Presence:
+        """Return what the node tells the founder whose presence is `heard`."""
+        self._check_signature(heard)
+        if (true := place._move.checkpoint) is None or not (
+            presence.checkpoint and presence.consent
+        ):
+            return presence
+        self.frames += 1
+        claimed, (consent,) = self._falsify(place, true), presence.consent
+        drafts = tuple(self._redraft(draft, consent.nonce, claimed) for draft in consent.draft)
+        return replace(
+            presence, checkpoint=claimed.id, consent=(replace(consent, draft=drafts, accept=b""),),
+            chunk=chunk_for(heard, claimed.id, encode(claimed.proof)),
+        )  # fmt: skip
+
+    def _falsify(self, place: TablePlace, true: Checkpoint) -> Checkpoint:
+        table, slot = place._runtime.table, place._runtime.replica.player or 0
+        match self.behavior:
+            case "stale-checkpoint":
+                proof = CheckpointProof(table.descriptor, table.accepts, (), b"", b"", table.start)
+                return verify_checkpoint(encode(proof), verify)
+            case "forged-checkpoint" if true.proof.header:
+                state, old = with_theft(true.state, slot), decode_as(true.proof.header, Header)
+                header = encode(replace(old, view=old.view + 1, state_root=state.root))
+                proof = replace(true.proof, header=header, snapshot=encode_snapshot(state))
+                forged = replace(true, proof=proof, block=block_hash(header), state=state)
+                return forged.with_settlements(())
+            case "forged-start":
+                return replace(true, settled=with_theft(true.settled, slot))
+            case "hidden-settlement" | "withheld-share":
+                return replace(true, proof=replace(true.proof, settlements=())).with_settlements(())
+            case _:
+                return true
+
+    def _redraft(self, true: Descriptor, nonce: bytes, claimed: Checkpoint) -> Descriptor:
+        """Return a draft from `claimed`. It has another nonce, so the node never completes it."""
+        is_second = self.behavior == "two-drafts" and self._has_signature
+        other = digest("nonce", nonce + bytes([is_second]))[:NONCE_BYTES]
+        draft = replace(true, nonces=tuple(other if n == nonce else n for n in true.nonces))
+        with suppress(RefutedError):
+            draft = claimed.successor(draft)[0]
+        self._drafts.setdefault(draft, draft.start != true.start)
+        return draft
+
+    def _check_signature(self, heard: Presence) -> None:
+        member = heard.sender.member
+        for accept in (consent.accept for consent in heard.consent if consent.accept):
+            for draft in (each for each in self._drafts if is_accepted_by(member, each, accept)):
+                self._has_signature = True
+                if self._drafts[draft]:
+                    text = f"carried: {member.nickname} signs a false start"
+                    self.fail(InvariantViolationError(text))
+
+
+def with_theft(state: ChainState, thief: int) -> ChainState:
+    """Return `state` with up to `STOLEN_CHIPS` moved to the slot `thief` from the one before it."""
+    game = state.game.fork()
+    victim = game._writable_account((thief - 1) % len(game.accounts))
+    chips = min(victim.chips, STOLEN_CHIPS)
+    victim.chips -= chips
+    game._writable_account(thief).chips += chips
+    return assemble_state(
+        state.position, state.closed, game, state.membership, state.beacon, result=state.result
+    )
+
+
+@contextmanager
+def cheating_founders(attack_of: Callable[[bytes], FounderAttack | None]) -> Iterator[None]:
+    """Within this context, apply the attack that `attack_of` has for each node's identity key."""
+    presence_for, supplied = TablePlace._presence_for, ResultExchange.supplied
+
+    def rewrite(place: TablePlace, peer: Peer, presence: Presence) -> Presence:
+        presence, attack = presence_for(place, peer, presence), attack_of(place.group.identity)
+        if attack is None or peer.presence is None:
+            return presence
+        return attack.rewrite(place, peer.presence, presence)
+
+    def hide_results(exchange: ResultExchange, peer: bytes) -> list[Result]:
+        return [] if attack_of(exchange._identity) else supplied(exchange, peer)
+
+    with (
+        patch.object(TablePlace, "_presence_for", rewrite),
+        patch.object(ResultExchange, "supplied", hide_results),
+    ):
+        yield
