@@ -81,6 +81,7 @@ from tests.planted import (  # noqa: F401  (they declare bugs)
     decision_bugs,
     flood_bugs,
     link_bugs,
+    move_bugs,
     night_bugs,
     party_bugs,
     restart_bugs,
@@ -811,6 +812,7 @@ def _with_byzantine(strategy: str, duration: str = "15s") -> str:
 _SCENARIO_TEXTS = {
     **LIFECYCLE_SCENARIOS,
     **decision_bugs.DECISION_SCENARIOS,
+    **move_bugs.MOVE_SCENARIOS,
     **party_bugs.PARTY_SCENARIOS,
     night_bugs.RESULT: night_bugs.RESULT_SCENARIO,
     night_bugs.PLAY_AGAIN: night_bugs.PLAY_AGAIN_SCENARIO,

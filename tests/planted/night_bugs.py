@@ -7,9 +7,6 @@ from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
 from node.errors import ErrorCode, OperatorError
-from node.game.params import decode_params
-from node.group.lobby import Situation
-from node.group.other_tables import OtherTables
 from node.group.seating import Joiner
 from node.group.table_place import TablePlace
 from node.results import game_report, report, standings
@@ -77,12 +74,6 @@ def _next_game_unasked(patcher: Patcher) -> None:
 def _ended_table_runs(patcher: Patcher) -> None:
     """Only a table without a quorum counts as stopped."""
     patcher.patch(TablePlace, "_is_stopped", property(lambda self: self._stall.lacks_quorum))
-
-
-@bug("offer-hidden", rule="split", scenario=NIGHT, seeds=20)
-def _offer_hidden(patcher: Patcher) -> None:
-    """A node never offers to rejoin the others."""
-    patcher.patch(OtherTables, "offers", lambda _self: [])
 
 
 @bug("results-not-offered", rule="standings", scenario=NIGHT, seeds=20)
@@ -212,14 +203,6 @@ def _stream_stays_behind(patcher: Patcher) -> None:
         return message
 
     patcher.patch(TableFeed, "next_message", keep_ended)
-
-
-@bug("stacks-not-carried", rule="standings", scenario=NIGHT, seeds=5)
-def _stacks_not_carried(patcher: Patcher) -> None:
-    """Players continue a game with the buy-in instead of their stacks."""
-    patcher.patch(
-        Situation, "expected_stack", lambda _s, terms, _n: decode_params(terms.params).buy_in
-    )
 
 
 @bug("phones-bet-once", rule="phone", scenario=NIGHT, seeds=5)

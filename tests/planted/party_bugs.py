@@ -5,8 +5,6 @@ from typing import Any
 from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
-from node.group import table_place
-from node.group.lobby import continuing_terms
 from node.group.open_group import Place
 from node.results import standings
 from node.storage.store import NodeStore
@@ -22,10 +20,6 @@ table.rules = ["hands=1", "betting_min_ms=1000"]
 """
 _ONE_HOST = f'{_PARTY}nodes.count = 1\ntable.guests = [0]\nworkload.think = "2s"\n'
 PARTY_SCENARIOS = {
-    "match-in-parts": f"""{_ONE_HOST}
-duration = "50s"
-fault = [{{kind = "end-game", at = "0s", every = "5s", on = "rolls"}}]
-""",
     "same-bets": f"""{_ONE_HOST}
 duration = "50s"
 workload.players = ["cautious"]
@@ -69,16 +63,6 @@ fault = [
 """,
 }
 """Each is a corner of `party-swarm`, in which most seeds show its bugs."""
-
-
-@bug("game-split", rule="standings", scenario="match-in-parts", seeds=3)
-def _game_split(patcher: Patcher) -> None:
-    """A game's third table names the second as the game's first."""
-
-    def name_parent(descriptor: Any, chain_id: bytes, *, is_hall: bool) -> Any:
-        return replace(continuing_terms(descriptor, chain_id, is_hall=is_hall), continues=chain_id)
-
-    patcher.patch(table_place, "continuing_terms", name_parent)
 
 
 @bug("tie-without-winner", rule="standings", scenario="same-bets", seeds=3)

@@ -13,6 +13,7 @@ from tests.bluetooth_lab.images import IMAGES, PROGRAMS as LAB_PROGRAMS
 from tests.mutation.targets import AREAS
 from tests.planted.bugs import BUGS, seed_budgets
 from tests.release.runner import PRODUCT_CODE, CriterionError, Job, Result, Step, new_seed
+from tests.stress.lids import SERIES
 from tests.windows.wine import REQUIRED_PROGRAMS
 
 OLDEST_PYTHON, NEWEST_PYTHON = "python3.11", "python3.15"
@@ -189,6 +190,12 @@ def summarize_seeds(minimum: int, results: Sequence[Result]) -> str:
         f"{total:,} seeds without a violation, of which {inconclusive:,} lacked an event that "
         "their scenario expects"
     )
+
+
+def summarize_lids(results: Sequence[Result]) -> str:
+    runs = [find_count(r": NUMBER runs", result) for result in results]
+    require_count(min(runs), 1, "runs in a series")
+    return f"{sum(runs):,} runs in {len(runs)} series"
 
 
 def summarize_planted_bugs(results: Sequence[Result]) -> str:
@@ -373,6 +380,7 @@ _KILL_JOBS = [
 _CRASH_POINT_JOBS = [
     Job(part, (*STRESS, "crash-points", "--only", part)) for part in ("play", "continue")
 ]
+_LID_JOBS = [Job(name, (*STRESS, "lids", "--only", name), is_exclusive=False) for name in SERIES]
 _TWINS_JOBS = [
     Job(
         f"part-{part}",
@@ -452,6 +460,7 @@ STEPS = (
                 on_one_core(*STRESS, "groups", "--first", new_seed())),
     stress_step("stopping", "Stopping a game", on_one_core(*STRESS, "stopping"),
                 lambda _: "no strategy gains chips"),
+    stress_step("lids", "Interrupted rolls and moves", _LID_JOBS, summarize_lids),
     stress_step("catch-up", "Catching up", on_one_core(*STRESS, "catch-up", "--seed", new_seed()),
                 lambda _: "both nodes caught up, with and without state sync"),
     netsim_step("omission", "Seeds of the scenario `omission`", seed_jobs(OMISSION_SWEEPS),

@@ -24,6 +24,7 @@ from tests.stress.crash_points import run_play_sweeps
 from tests.stress.crash_recovery import FLIPS, plan_faults, run_round
 from tests.stress.flood import FLOOD_MIB_MAX, FloodRun
 from tests.stress.groups import GroupRun
+from tests.stress.lids import SERIES
 from tests.stress.stopping import STRATEGIES, StoppingRun
 from tests.stress.stopping_gains import describe_gains, validate_gains
 
@@ -197,6 +198,22 @@ def groups(seeds: int, first: int) -> None:
     click.echo(f"no violation: {_format_counts(totals)}")
 
 
+@stress.command("lids")
+@click.option("--only", type=click.Choice([*SERIES]), multiple=True, metavar="SERIES",
+              help="Run only this series, such as roll-lid-3 (repeatable).")  # fmt: skip
+@click.option("--stride", type=click.IntRange(1), default=1, metavar="N",
+              help="Interrupt only every Nth message.")  # fmt: skip
+def lids(only: tuple[str, ...], stride: int) -> None:
+    """Interrupt every message of a roll, a move and a return.
+
+    The sender's lid closes, or it loses power. A failure prints a scenario for `netsim run`.
+    """
+    for name in only or SERIES:
+        with _exit_on_failure(name):
+            fates = Counter(SERIES[name].fates(stride))
+        click.echo(f"{name}: {fates.total()} runs: {_format_counts(fates)}")
+
+
 @stress.command("twins")
 @click.option("--validators", type=click.IntRange(4, 7), default=4, show_default=True,
               help="Number of validators.")  # fmt: skip
@@ -250,7 +267,7 @@ def _exit_on_failure(
 def _require_linux() -> None:
     if not IS_LINUX:
         raise click.UsageError(
-            "this stress test needs Linux; catch-up, groups, stopping and twins do not"
+            "this stress test needs Linux; catch-up, groups, lids, stopping and twins do not"
         )
 
 
