@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 
 from consensus.beacon.state import SettledRoll
 from consensus.crypto.signing import verify
-from consensus.encoding import decode_as
+from consensus.encoding import Digest, decode_as
 from consensus.protocol.messages import BlockFlag, BlockHash, Body, Header
 from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.blocks import GameBlock, MoveHeader
@@ -74,7 +74,7 @@ class NotarizedBlocks:
         block = engine.tip.hash
         while block not in self.states and (encoded := engine.bytes_of(block)):
             self.states[block], self._encoded[block] = state_of(block), encoded[:2]
-            block = BlockHash(decode_as(encoded[0], Header).parent_hash)
+            block = BlockHash(Digest(decode_as(encoded[0], Header).parent_hash))
 
     def continue_at(self, table: Table, final: Lineage, invariants: Invariants) -> Lineage:
         """Return the branch that leads to the start of `table`.

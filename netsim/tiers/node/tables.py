@@ -258,7 +258,9 @@ class ObservedTables:
         own = previous.blocks[: previous.stored_height(host)]
         if previous.has_podium and own == previous.blocks and not table.ledger.lifecycle.must_end:
             raise InvariantViolationError(f"reopened: node {host} plays on in a finished match")
-        if own != table.blocks[: len(own)]:
+        # An end before the first roll has returned every bet, and Home deletes such a game.
+        is_empty = previous.has_ended and not previous.roll_heights
+        if own != table.blocks[: len(own)] and not is_empty:
             self.trace.count("discarded_branches")
             if not may_discard:
                 raise InvariantViolationError(
