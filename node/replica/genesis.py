@@ -214,8 +214,8 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
         return error
     if error := validate_members(members):
         return error
-    names = (*descriptor.people, *(n for origin in descriptor.origins for n in origin.validators))
-    if error := next(filter(None, (validate_name("nickname", name) for name in names)), None):
+    named = (*descriptor.people, *(n for origin in descriptor.origins for n in origin.validators))
+    if error := next(filter(None, (validate_name("nickname", name) for name in named)), None):
         return error
     if len(descriptor.continues) not in {0, DIGEST_BYTES}:
         return f"the id of the continued game has {len(descriptor.continues)} bytes"
