@@ -192,7 +192,8 @@ class OtherTables:
         names = sorted(membership.members[slot].nickname for slot in membership.validator_slots)
         return Branch(
             chain_id=table.chain_id, descriptor=table.descriptor,
-            dealers=tuple(names[:MEMBERS_MAX]), is_live=self._stall.is_live,
+            dealers=tuple(names[:MEMBERS_MAX]),
+            is_live=self._stall.is_live and self._stall.has_heard_quorum,
             is_finished=membership.has_ended and not membership.lacks_validators,
         )  # fmt: skip
 

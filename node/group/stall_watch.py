@@ -108,6 +108,14 @@ class StallWatch:
         return not (membership.has_ended or self.lacks_quorum)
 
     @property
+    def has_heard_quorum(self) -> bool:
+        """False while the quorum rests on links from before a sleep, which may be dead."""
+        woke_at = self._runtime.mesh.woke_at
+        return not self._needs_one_of(
+            lambda peer: peer.channel is None or peer.channel.link.heard_at < woke_at
+        )
+
+    @property
     def has_company(self) -> bool:
         """True if the player's table is running with a quorum, and another member is connected."""
         return any(peer.channel for peer in self._runtime.mesh.other_peers) and self.is_live

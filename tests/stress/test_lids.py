@@ -67,3 +67,10 @@ def test_computer_that_returns_during_a_move_does_not_hold_it_up_and_is_offered_
     (moved_ms,) = evening.times_of("table", "continues a game")
     (rejoined_ms,) = evening.times_of("press", "Rejoin")
     assert rejoined_ms < moved_ms + 10_000
+
+
+@pytest.mark.extended
+def test_dead_link_of_a_computer_that_wakes_does_not_call_the_founders_back() -> None:
+    series = SERIES["move-power-4"]
+    evening = play(series.scenario(3, series.period()[0]), until_ms=45_000)
+    assert sorted(event.host for event in evening.events if event.text == "Rejoin") == [2, 3]
