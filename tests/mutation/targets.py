@@ -188,7 +188,7 @@ AREAS = {
             "node/group/removals.py": (),
             "node/group/rules_check.py": (),
             "node/group/seat_request.py": (),
-            "node/group/other_tables.py": ("_may_change_game",),
+            "node/group/other_tables.py": (),
             "node/group/table_place.py": ("_known_name", "_present", "_introduce"),
         },
         (
