@@ -47,8 +47,13 @@ class MoveChecker:
         self._final_blocks = final_blocks
         self._successors: list[Successor] = []
         self._signers: set[int] = set()
+        self._without_records: set[int] = set()
         self._revealers = defaultdict[bytes, set[int]](set)  # By the hash of the closing block.
         self._known_rolls: set[bytes] = set()
+
+    def on_lost_records(self, host: int) -> None:
+        """Note that a computer no longer has final blocks that it had stored."""
+        self._without_records.add(host)
 
     def on_signature(self, host: int) -> None:
         """Note that a computer's signature of a successor has left it."""
@@ -107,6 +112,9 @@ class MoveChecker:
     def check_blocks(self) -> None:
         """Check that each successor with enough founders has all final blocks."""
         for successor in (each for each in self._successors if each.must_keep_all):
+            warned = {*successor.founders}.difference(successor.unwarned)
+            if warned & self._without_records:  # The promise needs intact disks.
+                continue
             for index, block in enumerate(self._final_blocks):
                 if block not in successor.blocks[index : index + 1]:
                     raise InvariantViolationError(

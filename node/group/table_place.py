@@ -772,10 +772,11 @@ class TablePlace(Place):
         founders = {computer.identity for computer in computers}
         dealers = [computer for computer in computers if computer.votes] or computers
         remaining = remaining_validators(membership, founders)
+        is_unsure = may_lose_bets(membership, founders) or self._runtime.replica.has_lost_records
         view = replace(
             view,
             dealers=tuple(sorted(computer.member.nickname for computer in dealers)),
-            may_lose_bets=may_lose_bets(membership, founders) and not membership.has_ended,
+            may_lose_bets=is_unsure and not membership.has_ended,
             is_minority=2 * remaining < len(membership.validator_slots) and bool(view.absent),
             is_roll_held=move.is_roll_held,
             lacks_game=move.is_leaving and move.checkpoint is None,

@@ -456,6 +456,8 @@ class NodeObserver:
             if is_at_start and table.earlier is not None:
                 self._check_start()
             if table.has_ended and is_at_start and not table.roll_heights:
+                if invariants.stored_height(self._slot) > table.start_height:
+                    table.moves.on_lost_records(self._slot)
                 invariants.replace_disk(self._slot, ())  # Home deletes a game without a roll.
                 table.journals.pop(self._host, None)
             table.record.on_start(

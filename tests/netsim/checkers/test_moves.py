@@ -59,3 +59,11 @@ def test_final_block_may_be_lost_only_by_few_founders_who_were_warned() -> None:
     for successor in TWO_OF_THREE, replace(two_of_four, unwarned=[1]):
         with pytest.raises(InvariantViolationError, match="lost-bet"):
             MoveChecker([BLOCK]).on_successor(successor)
+
+
+def test_founder_that_has_lost_its_records_must_say_so() -> None:
+    checker = MoveChecker([BLOCK])
+    checker.on_lost_records(0)
+    checker.on_successor(replace(TWO_OF_THREE, unwarned=[1]))
+    with pytest.raises(InvariantViolationError, match="lost-bet"):
+        checker.on_successor(replace(TWO_OF_THREE, unwarned=[0]))
