@@ -137,7 +137,8 @@ def _draw_fault(fault: Fault, others: list[int], rng: random.Random) -> tuple[Fa
     entry: _Entry
     match fault.kind:
         case Kind.CRASH:
-            entries: list[_Entry] = [{"kind": "crash", "nodes": nodes}]
+            # The scopes with fewer recordings cover one that a power cut has destroyed.
+            entries: list[_Entry] = [{"kind": "crash", "nodes": nodes, "keeps_unsynced": True}]
             if rng.random() < 0.5:
                 return replace(fault, variant="killed"), entries
             # A computer without power does not even close its connections.

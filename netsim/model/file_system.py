@@ -125,7 +125,7 @@ class FileSystem:
             ):
                 yield name
 
-    def cut_power(self) -> None:
+    def cut_power(self, *, keeps_unsynced: bool = False) -> None:
         """Draw what remains of the unsynced changes. Nothing that is written later remains."""
         cut = self._rng.random()
 
@@ -143,11 +143,12 @@ class FileSystem:
                     remaining[path] = names[path]
             return remaining
 
-        entries, contents = dict(self._walk(self._root, list_remaining)), {}
+        list_directory = self._list if keeps_unsynced else list_remaining
+        entries, contents = dict(self._walk(self._root, list_directory)), {}
         for path, file in entries.items():
             if isinstance(file, _File):
                 content, log = _read(file.link), _read(_log_of(path))
-                if file.synced is not None:
+                if file.synced is not None and not keeps_unsynced:
                     rng = fate(file.label)
                     content = _tear(file.synced, content, rng)
                     log = _tear(file.synced_log, log, rng)

@@ -499,9 +499,12 @@ class Crash(NodeFault, tag="crash", frozen=True):
             performs before it loses power. The fault waits at most 500 ms for them. Its duration,
             `for`, counts from the power loss. With -1, the simulator chooses the number: 0 if the
             fault starts at a fixed time, or a fixed time after an event, and else a random one.
+        keeps_unsynced: In the node tier, all that the node has written survives, as after a kill.
+            Otherwise its recordings may be lost, because they are never synced.
     """
 
     effects: Annotated[int, msgspec.Meta(ge=-1, le=1_000)] = -1
+    keeps_unsynced: bool = False
 
 
 class Pause(NodeFault, tag="pause", frozen=True):

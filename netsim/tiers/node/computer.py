@@ -140,7 +140,7 @@ class Computer:
             self._network.kill(self.index)
             await self._power.wait()
 
-    def crash(self) -> None:
+    def crash(self, *, keeps_unsynced: bool = False) -> None:
         """Cut the power until `restart`.
 
         The tasks can only be cancelled, and then shut down in order, which a real crash does not
@@ -148,7 +148,7 @@ class Computer:
         """
         if self.is_running:
             self.is_running = False
-            self._disk.cut_power()
+            self._disk.cut_power(keeps_unsynced=keeps_unsynced)
             self._app, self._power = None, trio.Event()
             self._network.kill(self.index)
             self.process.resume()

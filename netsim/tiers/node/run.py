@@ -512,12 +512,13 @@ class NodeTierRun(TableRun):
     async def _crash_after(self, node: Computer, injection: Injection, points: int) -> None:
         """Crash a node once it has reached `points` crash points, and restart it later."""
         has_crashed, reached = trio.Event(), count(1)
+        keeps_unsynced = isinstance(injection.fault, s.Crash) and injection.fault.keeps_unsynced
 
         def crash() -> None:
             if node.is_running and not has_crashed.is_set():
                 if injection.fault.on == "messages":
                     self.network.discard_unsent(node.index)
-                self._crash(node)
+                self._crash(node, keeps_unsynced=keeps_unsynced)
                 self.log.start(injection, node.index, ends_at=("boot",))
                 has_crashed.set()
 
@@ -536,11 +537,11 @@ class NodeTierRun(TableRun):
             await trio.sleep(injection.fault.duration.mean_us / 1_000_000)
             node.restart()
 
-    def _crash(self, node: Computer) -> None:
+    def _crash(self, node: Computer, *, keeps_unsynced: bool = False) -> None:
         self.trace.count("crashes")
         self.trace.note(self.now_ms(), node.index, "crash", "power")
         self.relays.disconnect([node.index])
-        node.crash()
+        node.crash(keeps_unsynced=keeps_unsynced)
 
     async def _end_game(self, injection: Injection) -> None:
         """Let the players vote to end the game, wherever they play, until one game has ended."""
