@@ -52,7 +52,7 @@ Wording: TypeAlias = Text | str
 
 def outline_of(code: str) -> str:
     """Return the English message of a code with "…" for its values, or "" if there is none."""
-    return re.sub(r"\{\{.*?\}\}", "…", _ENGLISH.get(code) or _ENGLISH.get(f"{code}_other", ""))
+    return re.sub(r"\{\{[^{}]*\}\}", "…", _ENGLISH.get(code) or _ENGLISH.get(f"{code}_other", ""))
 
 
 def as_clause(wording: Wording) -> str:

@@ -304,7 +304,7 @@ class GameRules(Hashable, Protocol):
     def limit_option(self, kind: int) -> str:
         """Return the name of the `StakeLimits` in `options` that applies to a kind of bet.
 
-        A guest's page reads the limits from there. It is "" only for the odds bets of craps.
+        A guest's page reads the limits from there. It is "" if they follow from another bet.
         """
         ...
 

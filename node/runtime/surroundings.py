@@ -133,7 +133,10 @@ async def watch_surroundings(runtime: ProtocolRuntime, record: RecordNote) -> No
         record(ErrorsLogged(error, count))
 
     sampler, errors = _Sampler(runtime, record), _ErrorCounter()
-    logging.getLogger().addHandler(errors)
+    # With a handler on the root logger, a program that embeds a node could not use `basicConfig`.
+    loggers = [logging.getLogger(package) for package in ("node", "transport")]
+    for logger in loggers:
+        logger.addHandler(errors)
     try:
         while True:
             sampler.sample_computer()
@@ -141,5 +144,6 @@ async def watch_surroundings(runtime: ProtocolRuntime, record: RecordNote) -> No
             errors.tally.report(record_errors)
             await wait_for_tick(SAMPLE_SECONDS)
     finally:
-        logging.getLogger().removeHandler(errors)
+        for logger in loggers:
+            logger.removeHandler(errors)
         errors.tally.report(record_errors, is_last=True)

@@ -115,7 +115,7 @@ def test_signal_and_logged_error_are_named_without_the_error_s_message(tmp_path:
     async def main() -> None:
         async with hosting_table(tmp_path) as host:
             await host.table.runtime.submit([Sit(0)])
-            logging.getLogger("x").error("Cleo", exc_info=OSError(errno.EMFILE, "Cleo"))
+            logging.getLogger("node").error("Cleo", exc_info=OSError(errno.EMFILE, "Cleo"))
             signal.raise_signal(signal.SIGTERM)
             await trio.sleep_forever()
 
