@@ -119,6 +119,7 @@ class Meeting(msgspec.Struct, frozen=True, kw_only=True):
         """Return who has made the dice that the player would accept, and what they would lose."""
         descriptor, shared = self.other.descriptor, self.own.lineage
         stages = [o.validators for o in descriptor.origins if o.chain_id not in shared]
+        has_gap = bool(stages)  # An origin has only a table's last validators, and proves nothing.
         if self.other.chain_id not in shared:
             stages.append(tuple(descriptor.members[i].nickname for i in descriptor.validators))
         stages.append(self.other.dealers)
@@ -126,7 +127,9 @@ class Meeting(msgspec.Struct, frozen=True, kw_only=True):
         houses = sorted({stage[0] for stage in stages if len(stage) == 1})
         texts = [Text("offer_dealers", {"names": dealers})] if len(dealers) > 1 else []
         texts += (Text("offer_was_house", {"name": name}) for name in houses)
-        return (*texts, Text("offer_discards" if self.discards else "offer_counts"))
+        if has_gap and not houses:
+            texts.append(Text("offer_maybe_house"))
+        return (*texts, Text("offer_discards") if self.discards else Text("offer_counts"))
 
 
 def may_go_back(validators: Collection[bytes], identity: bytes) -> bool:

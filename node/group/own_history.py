@@ -88,7 +88,7 @@ class OwnHistory:
         shared = (o.chain_id for o in reversed(table.descriptor.origins) if o.chain_id in theirs)
         own = next(filter(None, map(self._results.own, shared)), None)
         if table.chain_id not in theirs and own and (player := own.summary.player(identity)):
-            limits.append(LossLimit(identity, own.floor - player.bought_in))
+            limits.append(LossLimit(limit.keys, player.bought_in, own.floor - player.bought_in))
         return limits
 
     def missed_result(self, game: bytes, witness: bytes) -> tuple[HeldResult, Branch] | None:

@@ -187,6 +187,8 @@ def _certified_root(proof: CheckpointProof, epoch: TrustedEpoch, verify: Verify)
     if not proof.header:
         return decode_as(proof.epochs[-1], EpochChange).state_root
     header, kinds = decode_as(proof.header, Header), (VoteKind.NOTARIZE, VoteKind.FINALIZE)
+    if not header.view:
+        raise RefutedError("its block has view 0, which stands for the start of an epoch")
     if problem := check_certificate(
         epoch.vote_verifier(verify), proof.certificate, kinds, header.view, block_hash(proof.header)
     ):

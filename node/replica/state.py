@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from consensus.beacon.block_items import BeaconContext
 from consensus.beacon.state import BeaconState
 from consensus.crypto.merkle import merkle_root
-from consensus.crypto.signing import Verify
+from consensus.crypto.signing import Verify, key_id
 from consensus.encoding import (
     Bytes32,
     DecodeError,
@@ -216,6 +216,8 @@ def decode_snapshot(data: bytes, context: ChainContext, *, is_trusted: bool = Fa
     beacon = BeaconState.from_leaves(context.beacon_context(membership), record.beacon)
     if len(game.accounts) != len(membership.members):
         raise DecodeError(f"{len(game.accounts)} accounts for {len(membership.members)} members")
+    if len({key_id(member.identity) for member in membership.members}) < len(game.accounts):
+        raise DecodeError("two members have the same identity")
     waiting = [slot for slot, s in enumerate(game.sessions) if s and s.phase == Phase.CLOSED]
     rolling = sorted(slot for slots in closed.values() for slot in slots)
     # Until its first roll, a table can have sessions that an earlier table has closed.

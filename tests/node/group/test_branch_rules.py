@@ -3,6 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
+from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, digest, encode
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Sit
@@ -10,9 +11,11 @@ from node.group.branches import Branch, Meeting, may_go_back
 from node.group.downloads import Downloads
 from node.group.move import Move
 from node.group.presence import Chunk, Computer, Fetch, Presence
-from node.proofs.checkpoint import CheckpointProof
+from node.proofs.checkpoint import CheckpointProof, verify_checkpoint
+from node.proofs.replay import RefutedError
 from node.replica.genesis import MemberKeys, Origin, build_descriptor
 from node.replica.loss_limit import LossLimit
+from node.replica.membership import Member, Membership
 from node.replica.state import ChainState
 from node.results.evidence import ResultEvidence
 from tests.node.results.stalled_tables import ResultTable
@@ -86,18 +89,68 @@ def test_pending_bet_may_be_lost_only_if_it_cannot_be_replayed() -> None:
     assert {case: limit.allows(robbed(final, *case)) for case in cases} == cases
 
 
+def with_members(state: ChainState, *members: Member) -> ChainState:
+    return replace(state, membership=Membership.genesis(members, state.membership.validator_slots))
+
+
+def test_limit_covers_her_stack_and_who_she_is() -> None:
+    final = ResultTable(2).replicas[0].final
+    her, other = final.membership.members
+    limit = LossLimit.after(final, her.identity)
+    assert limit is not None
+    same_net = robbed(final, 100)
+    same_net.game._writable_account(0).bought_in -= 100
+    states = {
+        "honest": with_members(final, her, other),
+        "same net": same_net,
+        "a seat that can be given away": with_members(final, replace(her, guest=1), other),
+        "renamed": with_members(final, replace(her, nickname="Nobody"), other),
+        "their key": with_members(final, replace(her, consensus_key=KEYS["X"]), other),
+    }
+    assert [name for name, state in states.items() if limit.allows(state)] == ["honest"]
+
+
+def certified(table: ResultTable, state: ChainState, view: int = 9) -> bytes:
+    """Return a checkpoint of any `state`, as block 99."""
+    forged = decode_as(table.forge(state, 99, view=view).evidence, ResultEvidence)
+    (block,) = forged.block
+    proof = CheckpointProof(
+        forged.descriptor, forged.accepts, (), block.header, block.certificate, forged.snapshot
+    )
+    return encode(proof)
+
+
+def test_losses_cannot_hide_in_a_second_account_with_her_key() -> None:
+    table = ResultTable(2)
+    state = robbed(table.replicas[0].final, 100)
+    her, other = state.membership.members
+    state = with_members(state, her, replace(other, identity=her.identity))
+    with pytest.raises(RefutedError, match="same identity"):
+        verify_checkpoint(certified(table, state), verify)
+
+
+def test_forged_block_cannot_pass_for_the_start_of_her_table() -> None:
+    """A checkpoint of view 0 counts as her own history, which needs no limit."""
+    table = ResultTable(2)
+    with pytest.raises(RefutedError, match="view 0"):
+        verify_checkpoint(certified(table, robbed(table.replicas[0].final, 100), view=0), verify)
+
+
+@pytest.mark.parametrize("missed", [(), (Origin(b"A alone at first", 20, b"", tuple("AB")),)])
+def test_offer_warns_of_a_house_at_a_table_in_between(missed: tuple[Origin, ...]) -> None:
+    other = branch("AB live")
+    other = replace(other, descriptor=replace(other.descriptor, origins=(FORK, *missed)))
+    sentences = Meeting(own=branch("ABCD stalled"), other=other, height=10).sentences()
+    assert any("may have been the house" in str(text) for text in sentences) == bool(missed)
+
+
 @pytest.mark.parametrize("stolen", [0, 1])
 def test_founder_adopts_no_checkpoint_that_takes_its_chips(stolen: int) -> None:
     table = ResultTable(2)
     signed, replica = table.signed_table, table.replicas[0]
-    forged = decode_as(table.forge(robbed(replica.final, stolen), 99).evidence, ResultEvidence)
-    (block,) = forged.block
-    proof = CheckpointProof(
-        signed.descriptor, signed.accepts, (), block.header, block.certificate, forged.snapshot
-    )
     move = Move(signed, Downloads(), has_left=False)
     move.observe(replica, None)
-    chunk = Chunk(Fetch(b"id", 0), encode(proof))
+    chunk = Chunk(Fetch(b"id", 0), certified(table, robbed(replica.final, stolen)))
     move.hear([Presence(Computer(signed.descriptor.members[1]), checkpoint=b"id", chunk=(chunk,))])
     assert move.checkpoint is not None
     assert (move.checkpoint.state.height == 99) == (not stolen)

@@ -40,6 +40,7 @@ def forge_result(
     height: int,
     *,
     claimed: int = 0,
+    view: int = 9,
     summary: Summary | None = None,
 ) -> Result:
     """Return a result for `state` at `height`, signed by `signers` as a block of epoch 0.
@@ -50,14 +51,16 @@ def forge_result(
     state = replace(state, position=replace(state.position, height=height))
     roots = state_roots(state.position, state.closed, state.game, state.membership, state.beacon)
     root, zero, n = roots.root(), bytes(32), len(signers)
-    header = Header(1, table.chain_id, 0, 9, claimed or height, 1, 8, zero, 0, 0, zero, root, zero)
+    header = Header(
+        1, table.chain_id, 0, view, claimed or height, 1, 8, zero, 0, 0, zero, root, zero
+    )
     hashed = block_hash(encode(header))
-    payload = encode((VoteKind.FINALIZE, 0, 9, hashed))
+    payload = encode((VoteKind.FINALIZE, 0, view, hashed))
     signatures = tuple(
         parse_envelope(sign_envelope(key, Domain.VOTE, table.chain_id, payload)).signature
         for key in signers
     )
-    certificate = Certificate(VoteKind.FINALIZE, 0, 9, hashed, bitmap(range(n), n), signatures)
+    certificate = Certificate(VoteKind.FINALIZE, 0, view, hashed, bitmap(range(n), n), signatures)
     block = FinalHeader(encode(header), (), encode(certificate))
     evidence = build_evidence(table, state, block, ())
     return Result(summary, evidence) if summary else result_at(table.descriptor, state, evidence)
@@ -105,12 +108,18 @@ class ResultTable(SignedTable):
         return self._merge(host, proved, stored)
 
     def forge(
-        self, state: ChainState, height: int, claimed: int = 0, summary: Summary | None = None
+        self,
+        state: ChainState,
+        height: int,
+        claimed: int = 0,
+        summary: Summary | None = None,
+        *,
+        view: int = 9,
     ) -> Result:
         """Call `forge_result` with the keys of all founders."""
         signers = [key for key, _ in self._keys]
         return forge_result(
-            self.signed_table, signers, state, height, claimed=claimed, summary=summary
+            self.signed_table, signers, state, height, claimed=claimed, view=view, summary=summary
         )
 
     def _merge(self, host: int, proved: ProvedState, stored: Result | None) -> Result:
