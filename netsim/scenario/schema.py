@@ -1634,8 +1634,7 @@ def _validate_faulty_hosts_at(scenario: Scenario, table: int) -> Iterator[tuple[
         if getattr(fault, "nodes", ()) == "all":
             nodes = tuple(range(table_size))
         listed.update(dict.fromkeys(nodes))
-        count = len(listed) + drawn + (0 if nodes else 1)
-        if count > limit:
+        if (count := len(listed) + drawn + (0 if nodes else 1)) > limit:
             path = f"$.fault[{index}]"
             yield path, f"this fault makes {count} faulty nodes at a table that allows {limit}"
     down = scenario.resolve_count(scenario.liveness.down)
