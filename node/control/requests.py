@@ -401,6 +401,7 @@ class NextGame(Request, frozen=True):
             game, `start` starts without the players who have not agreed, and `cancel` withdraws the
             agreement. If the table view has an `offer` to join another table, `continue` asks for a
             seat there, and `cancel` declines it unless there is an agreement to withdraw.
+            `reconsider` brings a declined offer back.
         shown: The id of the screen that the player saw and agrees to, copied from `next_game.shown`
             in the table view. "" means the current screen.
         without: The names of the computers to leave out.
@@ -411,7 +412,7 @@ class NextGame(Request, frozen=True):
             `buy_in` and `bank`.
     """
 
-    action: Literal["continue", "new", "start", "cancel"] = "continue"
+    action: Literal["continue", "new", "start", "cancel", "reconsider"] = "continue"
     shown: Shown = ""
     without: Names = ()
     offer: Annotated[str, Meta(max_length=64)] = ""
@@ -430,6 +431,8 @@ class NextGame(Request, frozen=True):
                 await place.start(shown, without)
             case "cancel":
                 place.cancel()
+            case "reconsider":
+                place.reconsider()
         return table.next_game_view()
 
 

@@ -104,6 +104,8 @@ class OtherTables:
         self._offers: list[Offer] = []
         self._accepted: Offer | None = None
         self._ignored_until: dict[bytes, float] = {}
+        self._declined_until: dict[bytes, float] = {}
+        self._declined: set[str] = set()
         self._failure: Wording = ""
 
     @property
@@ -115,8 +117,17 @@ class OtherTables:
     def decline(self) -> None:
         """Ignore the current offers for `DECLINED_OFFER_SECONDS`."""
         until = trio.current_time() + DECLINED_OFFER_SECONDS
-        self._ignored_until |= {offer.inviter: until for offer in self.offers()}
+        self._declined_until |= {offer.inviter: until for offer in self.offers()}
         self._failure = ""
+
+    def reconsider(self) -> None:
+        """Undo `decline`."""
+        self._declined_until.clear()
+
+    @property
+    def declined(self) -> tuple[str, ...]:
+        """The players whose tables would be offered, had the player not declined them."""
+        return tuple(sorted(self._declined))
 
     def offers(self) -> list[Offer]:
         """Return the tables that the player could move to at the last `observe`, the best first."""
@@ -163,7 +174,12 @@ class OtherTables:
                     rivals.add(self._known_name(identity))
             elif is_wanted and other.is_live and self._may_change_game(other):
                 offers.append(self._for_other_game(offer, own, other))
-        self._offers = sorted(offers, key=_preference, reverse=True)
+        now = trio.current_time()
+        declined = [o for o in offers if now < self._declined_until.get(o.inviter, -math.inf)]
+        self._declined = {self._known_name(offer.inviter) for offer in declined}
+        rivals |= {self._known_name(offer.inviter) for offer in declined if offer.meeting}
+        wanted = (offer for offer in offers if offer not in declined)
+        self._offers = sorted(wanted, key=_preference, reverse=True)
         split = Text("warning_split", {"names": tuple(sorted(rivals)), "count": len(rivals)})
         self._group.notices.warn_about("split", split if rivals else "")
         if (chosen := self._chosen) and not self._is_still_offered(chosen):

@@ -472,6 +472,11 @@ class TablePlace(Place):
         self._seat_request.withdraw()
         super().cancel()
 
+    def reconsider(self) -> None:
+        """Offer the tables again that the player has declined with `cancel`."""
+        self._other_tables.reconsider()
+        self.step()
+
     def _require_stopped(self, shown: str) -> None:
         self.step()
         if self._runtime.replica.player is None and not self._is_stopped:
@@ -741,6 +746,7 @@ class TablePlace(Place):
             is_possible=True,
             reason=self._stall.reason,
             absent=absent_validators(self._runtime)[1],
+            declined=self._other_tables.declined,
             offer="" if terms is None else terms.id,
             terms=() if terms is None else _terms_text(terms, self._same_terms),
             supporters=tuple(names[key] for key in supporters),

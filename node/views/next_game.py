@@ -59,6 +59,7 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         reason: A sentence on why the table is stuck, or why it ended although nobody chose to end
             it. Otherwise "".
         absent: The validators to which this node has no link.
+        declined: The players at another table, which the node's owner has declined to join.
         removed_by: Those who have removed the node's owner from the group, if nobody else is left
             to play with. No next game is offered then.
         offer: The id of the terms with the most support, or "" if nobody has proposed any.
@@ -79,6 +80,7 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
     is_possible: bool = False
     reason: Wording = ""
     absent: tuple[str, ...] = ()
+    declined: tuple[str, ...] = ()
     removed_by: tuple[str, ...] = ()
     offer: str = ""
     terms: tuple[Wording, ...] = ()
@@ -115,7 +117,9 @@ def with_consequences(
     offers to start without those in `needed`, although bets may then be lost.
     """
     texts = [Text("move_has_left")] if has_left and not view.has_agreed else []
-    if view.is_minority:
+    if view.declined:
+        texts.append(Text("move_declined"))
+    elif view.is_minority:
         texts.append(Text("move_minority"))
     if view.is_roll_held:
         texts.append(Text("move_held_by", {"names": holders}) if holders else Text("move_held"))
@@ -133,6 +137,11 @@ def with_consequences(
         texts.append(Text("move_house", {"names": view.dealers}))
     else:
         texts.append(Text("move_dealers", {"names": view.dealers}))
+        staying = [name for name in view.dealers if name not in view.waiting_for]
+        if view.has_agreed and len(staying) == 1:
+            texts.append(
+                Text("move_house_without", {"names": view.waiting_for, "name": staying[0]})
+            )
     notes = tuple(note for note in view.notes if note.code not in _VOTER_NOTES)
     return replace(view, consequences=tuple(texts), notes=notes)
 

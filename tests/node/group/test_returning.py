@@ -115,13 +115,14 @@ async def test_invite_after_two_moves_asks_first_and_names_all_who_made_dice(
         carla.join(await anna.link())
         old = await carla.view()
         assert await accept(carla) == (
-            "Anna continued without you. The computers of Anna and Ben made the dice. Anna made "
-            "dice on one computer alone, as the house. If you join, those rolls count for the bets "
-            "that you left up. Type `continue` to rejoin, or `cancel` to decline."
+            "Anna continued without you. The computers of Anna and Ben made the dice. For a "
+            "time, Anna made the dice alone, as the house. If you agree, those rolls count for the "
+            "bets that you left up. Type `continue` to rejoin, or `cancel` to decline."
         )
         await carla.view(lambda view: view.chain == new and view.own.votes)
         assert has_left(carla, old)
         assert table_of(carla).is_seated
+        await carla.view(lambda view: not view.own.sits_out)
 
 
 async def test_stalled_table_is_joined_and_can_be_continued_together(tmp_path: Path) -> None:
@@ -151,6 +152,10 @@ async def test_click_covers_only_the_table_that_was_shown_and_can_be_declined(
         assert (await carla.view()).offer is None
         assert counted_tables(carla) == [seen.chain]
         assert not has_left(carla, seen)
+        assert (await carla.view()).next_game.declined == ("Anna",)
+        await carla.control.call(NextGame(action="reconsider"))
+        await accept(carla, "house")
+        await together(anna, carla, after=seen.chain)
 
 
 @pytest.mark.parametrize("plays_again", [False, True])

@@ -142,6 +142,7 @@ def test_stored_game_is_shown_and_a_missed_one_counts_once_confirmed(
     sheet = page.get_by_role("dialog")
     for text in ("wins this game.", "Longest hand", "missed part", *NAMES):
         expect(sheet).to_contain_text(text)
+    expect(sheet.locator(".summary")).not_to_contain_text("169 rolls")
     expect(sheet.get_by_role("img", name="expected 28.2")).to_be_visible()
     assert_accessible(page)
     sheet.get_by_role("button", name="Review Monday").click()

@@ -81,6 +81,8 @@ export function buildGame(state) {
     waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
     // The owner is told more, in the question whether to continue.
     isCutOff: state.service === "cut_off" && !view.ended && !(isOwner && hasControls),
+    isLeftBehind:
+      isOwner && hasControls && (Boolean(view.offer) || view.next_game.declined.length > 0),
     areas: new Map(areas.map((area) => [area.name, area])),
     betControls: new Map(state.bet_controls.map((control) => [control.name, control])),
     myBets: me ? stakesOf(me) : {},

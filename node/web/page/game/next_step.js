@@ -56,6 +56,7 @@ export function nextStep(game, ui) {
   if (game.view.ended) return ["ended"];
   if (game.connectionError || !game.isMember) return [outageOf(game) || "reconnecting"];
   if (game.isCutOff) return ["reconnecting"];
+  if (game.waitingFor.length && game.isLeftBehind) return ["leftBehind"];
   if (game.waitingFor.length) return ["paused", { name: formatNames(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
   if (!game.isSeated) return ["sit", { count: game.stack }];

@@ -214,6 +214,7 @@ function noticeKey(game) {
   if (game.view.ended) return game.view.minutes_left === 0 ? "timeUp" : "ended";
   if (game.connectionError) return outageOf(game);
   if (!game.isMember && !isBigScreen) return "syncing";
+  if (game.waitingFor.length && game.isLeftBehind) return "leftBehind";
   if (game.waitingFor.length && !game.view.height) return "starting";
   // A table that has only just moved has no links yet.
   const isConnecting = game.view.height === game.startHeight && hasJustMoved(game);

@@ -23,6 +23,7 @@ const state = {
 /** @param {NextGameRequest} fields */
 const send = (fields) => post("next-game", fields);
 const cancel = () => send({ action: "cancel" });
+const reconsider = () => send({ action: "reconsider" });
 /** @param {NodeText | string} text */
 const reasonLine = (text) => text && h("p.reason", nodeText(text));
 const isConnectedMember = () =>
@@ -41,7 +42,8 @@ export const isStalled = () =>
  */
 function offerControls({ names, terms, is_finished: isFinished, is_asking: isAsking }) {
   const name = formatNames(names);
-  const decline = h("button.compact", { onclick: cancel }, t("panels.next.declineOffer"));
+  const refusal = t(isFinished ? "panels.next.declineResult" : "panels.next.declineOffer");
+  const decline = h("button.secondary", { onclick: cancel }, refusal);
   const count = names.length;
   if (isAsking) {
     const owners = formatNames(names.map(ownerName));
@@ -97,6 +99,8 @@ function controls(choices) {
       absent: next.absent,
     }),
     next.lacks_game && h("button.secondary", { onclick: cancel }, t("agreement.cancel")),
+    next.declined.length > 0 &&
+      h("button.secondary", { onclick: reconsider }, t("panels.next.reconsider")),
   ];
 }
 
@@ -128,7 +132,7 @@ function computers() {
 }
 
 function stalledSheet() {
-  const { next_game: next, offer, offline, quorum_shortfall: shortfall } = game.view;
+  const { next_game: next, offline, quorum_shortfall: shortfall } = game.view;
   const endsGame = next.is_roll_held || next.lacks_game || next.terms.length > 0;
   /** @type {Choice} */
   const choice = endsGame
@@ -138,7 +142,7 @@ function stalledSheet() {
       }
     : { prefix: "panels.stalled.continue" };
   const choices = () => h("div.choices wrapping", controls([choice]));
-  if (isOwner && offer) return [t("panels.stalled.movedTitle"), choices()];
+  if (game.isLeftBehind) return [t("panels.stalled.movedTitle"), choices()];
   const online = game.validators.filter((name) => !offline.includes(name));
   const isRemoval =
     next.disputed.length > 0 ||

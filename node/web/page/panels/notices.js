@@ -114,7 +114,7 @@ function* allNotices() {
     const text = t(view.offer ? "panels.stalled.movedTitle" : "panels.notices.stuck");
     yield { key: "stuck", text, accept: [t("panels.notices.options"), openStalled] };
   }
-  if (isStalled() && view.next_game.is_minority && view.next_game.text) {
+  if (isStalled() && view.next_game.is_minority && view.next_game.text && !game.isLeftBehind) {
     const text = t("panels.notices.minority");
     yield { key: "minority", text, accept: [t("panels.notices.options"), openStalled] };
   }

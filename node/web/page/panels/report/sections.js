@@ -96,10 +96,11 @@ export function noWinner(name, charts, lines, reason) {
  * @param {string} ownText
  */
 function banner(name, charts, title, me, ownText) {
+  const isComplete = charts && !charts.gaps.length; // Charts count only what this computer saw.
   const facts = [
     name,
-    charts && t("results.rollCount", { count: charts.rolls }),
-    duration(charts?.duration_ms ?? 0),
+    isComplete && t("results.rollCount", { count: charts.rolls }),
+    isComplete && duration(charts.duration_ms),
   ];
   return h(
     "div.summary",

@@ -48,6 +48,13 @@ const withName = (nickname, action) => (event) => {
   $("nickname").focus();
 };
 
+/** Return the player's last game, if it seems to be going on nearby. @param {App} app */
+function runningGame({ groups, nearby }) {
+  const last = groups[0]?.games[0];
+  const isNearby = nearby.some(({ table, started }) => started && table === last?.name);
+  return isNearby && last.can_resume ? last : null;
+}
+
 /** @param {App} app @param {string} nickname */
 function welcome(app, nickname) {
   /** @param {FieldEvent} event */
@@ -59,6 +66,11 @@ function welcome(app, nickname) {
     send("start", "practice", { nickname: name, name: t("home.practiceTable") }),
   );
   const [group] = app.groups;
+  const running = runningGame(app);
+  const onsubmit = withName(nickname, (name) =>
+    running ? send("start", "resume", { id: running.id }) : openForm(name, group),
+  );
+  const label = t(running ? "home.backToGame" : "home.nextGame.label");
   const newTable = { id: "open-form", type: "button", onclick: withName(nickname, openForm) };
   const field = { id: "nickname", value: nickname, autocomplete: "nickname", oninput };
   return h(
@@ -66,12 +78,12 @@ function welcome(app, nickname) {
     h("header", h("p.brand hbox", die(5), t("home.brand")), programLinks()),
     h(
       "form.middle",
-      { onsubmit: withName(nickname, (name) => openForm(name, group)) },
+      { onsubmit },
       TOSSED_DICE,
       h("h1", t("home.headline")),
       h("p.lead", t("home.lead")),
       checkedField(t("home.name"), field, ownNameProblem(nickname)),
-      group && primaryButton([t("home.nextGame.label"), group.name], { id: "next-game" }),
+      group && primaryButton([label, group.name], { id: "next-game" }),
       h(
         "div.pair",
         group

@@ -77,7 +77,12 @@ const PROMPTED_ACTIONS = {
   passDice: () => submit([op.passDice()]),
 };
 /** @type {typeof PROMPTED_ACTIONS} */
-const ACTIONS = { ...PROMPTED_ACTIONS, paused: openStalled, tool: () => selectTool(null) };
+const ACTIONS = {
+  ...PROMPTED_ACTIONS,
+  paused: openStalled,
+  leftBehind: openStalled,
+  tool: () => selectTool(null),
+};
 
 const openHelp = () =>
   openSheet(() => [
