@@ -172,8 +172,8 @@ def test_player_is_removed_at_a_table_of_two_and_let_back_in(
         expect(page.get_by_role("alertdialog")).to_contain_text(text)
     page.get_by_label("Also reset my link").check()
     assert_accessible(page)
-    with page.expect_event("load"):
-        confirm(page, "Remove")
+    confirm(page, "Remove")
+    expect(page.locator(".trust.house")).to_be_visible()  # The game has moved, without a reload.
     open_players(page)
     expect(page.locator(".roster .who b")).to_have_text(["Anna (you)"])
     assert anna.call("invite") != invite
