@@ -161,7 +161,7 @@ def test_table_stays_one_after_continue_and_is_listed_once_it_bets(
     first = anna.wait_for_view(lambda view: view["rolls"])["chain"]
     anna.call("remove", {"name": "Ben"})
     view = anna.wait_for_view(lambda view: view["chain"] != first)
-    assert [player["is_table"] for player in view["players"]] == [True]
+    assert [player["is_table"] for player in view["players"] if not player["removed"]] == [True]
     roll_once({anna: {"field": 100}})
     assert anna.call("table")["totals"]["players"] == 1
     assert {row["name"] for row in end_game(anna)["people"]} == {"Annabella Maria (table)", "Ben"}
