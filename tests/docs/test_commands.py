@@ -73,7 +73,7 @@ def open_two_apps(reader: Reader) -> None:
 
 def join_and_start(reader: Reader, host: Terminal, invite: str, *, is_new_player: bool) -> Terminal:
     """Let Ben join Anna's lobby, start the game, and return Ben's terminal."""
-    ben = reader.start("ben", "bitcraps join")
+    ben = reader.start("ben", "bitcraps join" if is_new_player else "bitcraps join --new-game")
     if is_new_player:
         ben.read("Your name")
         ben.type("ben")

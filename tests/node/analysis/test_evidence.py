@@ -62,7 +62,8 @@ def test_loss_and_an_outage_are_told_apart(
 def test_problem_report_shows_a_failover_without_the_phone_s_name(
     tmp_path: Path, log: LogCommand
 ) -> None:
-    party = record_party(tmp_path / "party", 'kind = "crash"\nnodes = [0]', guests="0")
+    killed = 'kind = "crash"\nnodes = [0]\nkeeps_unsynced = true'
+    party = record_party(tmp_path / "party", killed, guests="0")
     assert "guest 0's phone lost player 0's node, which was not running" in log(party)[1]
     assert "contact=connected" in log("show", party, "--kind", "phones", "--peer", "guest 0")[1]
     assert [kind for kind, _ in log.incidents(party)] == ["crash", "phone-away"]

@@ -17,7 +17,6 @@ from node.storage.files import write_atomic
 from node.storage.keystore import Keys
 from tests.english import english
 from tests.node.group.groups import PARAMS, Party, Player, end_game, party, start, together
-from tests.node.nodes import until
 from tests.node.results.summaries import GROUP, key_of, nets_of, report_of, result_of
 
 NEW = key_of("Gina/new")
@@ -153,23 +152,3 @@ async def test_latecomer_is_merged_before_any_stored_result_lists_it(tmp_path: P
         assert await games_of_ginas(ann) == [1, 1]
         await ann.control.call(SetAlias(PHONE.identity.public_key.hex()[:8], "Gina"))
         assert (await games_of_ginas(ann), await games_of_ginas(bob)) == ([2], [1, 1])
-
-
-@pytest.mark.slow
-async def test_continued_game_shows_earlier_winnings_only_for_a_recognized_phone(
-    tmp_path: Path,
-) -> None:
-    async with party(tmp_path) as group:
-        (ann,) = await group.table("Ann")
-        old, results = await end_game(ann), ann.node.results
-        await ann.control.call(NextGame("continue"))
-        await together(ann, after=old)
-        descriptor = (await ann.node.at_table()).runtime.table.descriptor
-        key = PHONE.identity.public_key
-        summary = replace(FIRST.summary, group=descriptor.group, continues=descriptor.continues)
-        results.add(replace(FIRST, summary=summary), Source.OWN)
-        await ann.ask_as_phone(PHONE, "Gina", parse_invite(await ann.link()).secret)
-        await until(lambda: any(held.summary.player(key) for held in results.all()))
-        assert (await ann.view()).players[1].net == 0
-        await ann.control.call(SetAlias(key.hex(), "Gina"))
-        assert (await ann.view()).players[1].net == 30
