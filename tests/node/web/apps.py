@@ -129,11 +129,12 @@ class App:
 
 
 def roll_once(bets: Mapping[App, Mapping[str, int]]) -> None:
-    """Play the first roll of a table with `UNTIMED_RULES`. Everyone also bets 5 on Pass."""
+    """Play one roll at a table with `UNTIMED_RULES`. On a come-out, all also bet 5 on Pass."""
     for app, stakes in bets.items():
-        app.wait_for_view(lambda view: not view["quorum_shortfall"])
+        before = app.wait_for_view(lambda view: not view["quorum_shortfall"])
+        line = {} if any(before["board"][:1]) else {"pass": 5}
         app.call("operations", {"op": "sit"})  # An open page may have done that.
-        placed = [{"bet": bet, "amount": chips} for bet, chips in {"pass": 5, **stakes}.items()]
+        placed = [{"bet": bet, "amount": chips} for bet, chips in {**line, **stakes}.items()]
         (result,) = app.call("operations", {"op": "bets", "bets": placed})
         assert not result["refused"], result
     # The shooter depends on who has a line bet, so every node must have seen the last one.
@@ -143,7 +144,7 @@ def roll_once(bets: Mapping[App, Mapping[str, int]]) -> None:
     (shooter,) = (app for app, view in views.items() if view["shooter"] == view["me"])
     wait_until(lambda: not shooter.call("operations", {"op": "roll"})[0]["refused"])
     for app in bets:
-        app.wait_for_view(lambda view: view["rolls"])
+        app.wait_for_view(lambda view: view["rolls"] > before["rolls"])
 
 
 def create_player(data_dir: Path, nickname: str, listen: str = LISTEN) -> Keys:
