@@ -92,7 +92,12 @@ class Game:
             if each.decision == Decision.CONFIRMED and each.summary.chain_id in tables:
                 clicked[each.id] = tables[each.summary.chain_id]
         if clicked:
-            return next(clicked[each] for each in reversed((*clicked, *choices)) if each in clicked)
+            latest = [each for each in reversed((*clicked, *choices)) if each in clicked]
+            last = clicked[latest[0]]
+            opened = next((clicked[each] for each in latest if self._has_attended(each)), last)
+            # The others are asked to count a branch that has overtaken theirs, so do not swap.
+            is_overtaken = last.summary.status != Status.ENDED and self._outranks(opened, last)
+            return opened if is_overtaken else last
         chosen = None
         for each in in_order:
             if chosen is None or self._outranks(each, chosen):
@@ -104,9 +109,10 @@ class Game:
             return _takes_over(one, other)
         return not _includes(other, one) and self._weight(one, other) > self._weight(other, one)
 
-    def _weight(self, held: HeldResult, rival: HeldResult) -> tuple[int, bool, int, bytes]:
+    def _weight(self, held: HeldResult, rival: HeldResult) -> tuple[bool, int, bool, int, bytes]:
+        is_finished = held.result.match == Match.FINISHED  # Such a match never reopens.
         has_ended = held.summary.status == Status.ENDED
-        return len(self._backers(held, rival)), has_ended, held.summary.height, held.id
+        return is_finished, len(self._backers(held, rival)), has_ended, held.summary.height, held.id
 
     def _fork(self, held: HeldResult, rival: HeldResult) -> HeldResult | None:
         """Return the last known table that both branches have in common."""
@@ -161,6 +167,8 @@ class Game:
         if _includes(held, chosen):
             return chosen.result.match != Match.FINISHED
         was_left = self._has_attended(held.summary.chain_id) and held.summary.status != Status.ENDED
+        if was_left and held.summary.chain_id in _lineage(chosen):  # Others have stayed there.
+            was_left = self._backers(held, chosen) <= set(chosen.summary.validators)
         return not was_left and (self._outranks(held, chosen) or self._disputes(held, chosen))
 
 

@@ -77,7 +77,7 @@ class DecisionWatch:
             self._agreements.append(_Agreement(shown, decisions.subjects(Fact.REMOVED)))
             for name in shown:
                 decisions.allow(Decision(Fact.APPROVED, name))
-        if press.follows or press.button == "resume":
+        if press.follows or press.button in {"resume", "cancel"}:  # It may have signed already.
             self._agreements.append(_NO_AGREEMENT)
         if press.follows or press.button in {"resume", "new-table"}:
             decisions.allow(Decision(Fact.PLAYING))

@@ -206,3 +206,28 @@ def test_invented_table_does_not_replace_a_game_of_an_older_version(store: Resul
         store.add(result, Source.OWN)
     receive(store, table("CD", first))
     assert nets_of(store) == {"A": 5, "C": 2, "D": 3}
+
+
+def test_own_branch_counts_again_once_it_has_overtaken_a_confirmed_one(store: ResultStore) -> None:
+    attend(store, FOUR, table("A", FOUR, blocks=5))
+    receive(store, table("C", FOUR))
+    decide_best(store, "C", counts=True)
+    assert states(store) == {"C": "confirmed"}
+    attend(store, table("A", FOUR, blocks=20))
+    assert states(store) == {"A": "played", "C": "replaced"}
+
+
+def test_finished_match_is_not_challenged_by_an_abandoned_branch(store: ResultStore) -> None:
+    attend(store, FOUR, ended(table("A", FOUR), validators="ACD"))
+    receive(store, CD)
+    assert states(store) == {"A": "played", "CD": "replaced"}
+
+
+@pytest.mark.parametrize(("validators", "state"), [("A", "waiting"), ("ABCD", "replaced")])
+def test_player_is_asked_about_a_table_that_played_on_unless_all_have_come_over(
+    store: ResultStore, validators: str, state: str
+) -> None:
+    alone, keys = table("A", FOUR), tuple(map(key_of, validators))
+    attend(store, FOUR, replace(alone, summary=replace(alone.summary, validators=keys)))
+    receive(store, table("ABCD", blocks=50))
+    assert states(store) == {"A": "played", "ABCD": state}
