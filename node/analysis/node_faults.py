@@ -11,6 +11,7 @@ from node.analysis.traffic import Traffic
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN
 from node.recording.notes import Moved, Signaled, Suspended
 from node.recording.run_summary import FREEZE_MS_MIN, LOST, STOPPED, NodeReport, NodeRun
+from node.storage.sqlite_connection import LOCKED_TEXT
 from node.time_format import format_duration
 
 SESSION_END_WINDOW_MS = 60_000
@@ -126,8 +127,17 @@ def _single_pause(table: Table, report: NodeReport, pause: Period) -> Incident:
     name, length = table.name(report.me), format_duration(end_ms - start_ms)
     kind, text = Kind.PAUSE, f"{name}'s computer slept, or its node was paused, for {length}"
     if _own_traffic(table, report).blocked_ms(*pause) >= WRITE_PAUSE_MS_MIN:
-        failures_ms = (run.until_ms for run in report.runs if run.end not in {None, STOPPED, LOST})
-        if any(abs(ms - end_ms) <= DATING_ERROR_MS for ms in failures_ms):
+        errors = [
+            run.end
+            for run in report.runs
+            if run.end
+            and run.end not in {STOPPED, LOST}
+            and abs(run.until_ms - end_ms) <= DATING_ERROR_MS
+        ]
+        if any(LOCKED_TEXT in error for error in errors):
+            kind = Kind.CRASH
+            text = f"{name}'s node waited {length} for its locked database, and then failed"
+        elif errors:
             kind, text = (
                 Kind.SLOW_DISK,
                 f"{name}'s node waited {length} for a write, and then failed",

@@ -336,13 +336,15 @@ def _is_due_to_disk(table: Table, period: _SlowRoute) -> bool:
 
     The disks of both nodes are considered. `period.delay_ms` already excludes the time spent in
     writes. A slow disk can still cause that remaining delay, because a node that waits for its disk
-    also falls behind with sending and receiving.
+    also falls behind with sending and receiving. It catches up within `RECOVERY_MS`, so at least
+    half of the late votes must be that close to a long write.
     """
-    return any(
-        WRITES_PER_VOTE * table.traffic[slot].longest_write_ms(period.start_ms, period.end_ms)
-        >= period.delay_ms
-        for slot in period.route
+    ends, delay_ms = [table.traffic[slot] for slot in period.route], period.delay_ms
+    writes_ms = (
+        max(end.longest_write_ms(vote.sent_ms - RECOVERY_MS, vote.arrived_ms) for end in ends)
+        for vote in period.late
     )
+    return 2 * sum(WRITES_PER_VOTE * ms >= delay_ms for ms in writes_ms) >= len(period.late)
 
 
 def _describe_directions(table: Table, node: int, slow: Sequence[_SlowRoute]) -> dict[str, str]:

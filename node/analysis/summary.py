@@ -300,14 +300,15 @@ def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
             )
     slowest = max(table.reports, key=lambda report: report.slow_rounds)
     if slowest.slow_rounds:
-        waits = [
-            f"{count} waiting for {table.name(slot)}"
-            for slot, count in slowest.slow_rounds_by_slot.most_common()
-            if slot in suspects
-        ]
+        counts = [pair for pair in slowest.slow_rounds_by_slot.most_common() if pair[0] in suspects]
+        if 2 * sum(count for _, count in counts) < slowest.slow_rounds:
+            counts = []  # If the node's own link is slow, some peer is still the last to answer.
+        waits = [f"{count} waiting for {table.name(slot)}" for slot, count in counts]
         detail = f", {join_names(waits)}" if waits else ""
         if len(waits) > 1 and 2 * len(waits) >= len(table.validators):
             detail = "; it waited for most of its peers, so its own link may be slow"
+        elif not waits and not has_cause:
+            detail = "; the recordings do not show why"
         rounds = plural(slowest.slow_rounds, "round")
         yield (
             f"slow      at {table.name(slowest.me)}'s node, {rounds} took more "

@@ -12,6 +12,8 @@ CHECKPOINT_PAGES = 4_000
 CACHE_KIB = 8_192
 BUSY_TIMEOUT_MS = 5_000
 """How long a reader waits while a starting writer briefly holds an exclusive lock."""
+LOCKED_TEXT = "is locked by another program"
+"""Ends the error for a locked database. `bitcraps log` looks for it in recordings."""
 
 
 def open_writer(path: Path) -> sqlite3.Connection:
@@ -58,7 +60,7 @@ def describe_sqlite_error(path: Path, error: sqlite3.Error) -> str:
         case sqlite3.SQLITE_IOERR:
             return f"disk error on {path} ({error.sqlite_errorname}), so the node is stopping"
         case sqlite3.SQLITE_BUSY:
-            return f"{path} is locked by another program"
+            return f"{path} {LOCKED_TEXT}"
         case sqlite3.SQLITE_CANTOPEN | sqlite3.SQLITE_READONLY | sqlite3.SQLITE_PERM:
             return f"cannot open {path}: {error}"
         case _:

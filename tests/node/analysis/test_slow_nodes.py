@@ -11,8 +11,9 @@ import pytest
 from node.analysis.causes import find_incidents
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.slow_nodes import find_slow_disks, find_slow_links
+from node.analysis.summary import summarize
 from node.analysis.traffic import Stamp, Traffic
-from node.recording.run_summary import NodeReport, NodeRun
+from node.recording.run_summary import STOPPED, NodeReport, NodeRun
 from tests.node.analysis.recordings import (
     HEALTHY_SCENARIO,
     LogCommand,
@@ -108,6 +109,55 @@ def test_votes_that_wait_for_a_slow_disk_at_either_end_are_not_a_slow_link(end: 
     (incident,) = find_slow_disks(table)
     assert (incident.kind, incident.nodes, incident.start_ms) == (Kind.SLOW_DISK, (ANNA,), START_MS)
     assert incident.text == "anna's disk was slow: 80 writes blocked the node for 200 ms"
+
+
+@pytest.mark.parametrize("writer", [ANNA, BEN])
+@pytest.mark.parametrize("write_ms", [150, 3_000])
+def test_one_slow_write_does_not_hide_a_slow_link(writer: int, write_ms: int) -> None:
+    table = table_with(lambda *vote: vote[2] + 400 * (ANNA in vote[:2]))
+    table.traffic[writer].slow_syncs = [(20_000, 20_000 + write_ms)]
+    # A long write explains the votes that it delayed, and so can split the incident in two.
+    texts = {incident.text.partition(" took")[0] for incident in find_slow_links(table)}
+    assert texts == {"anna's link was slow: votes from anna to ben, carla and dan"}
+
+
+def test_delay_between_the_writes_of_a_slow_disk_is_not_a_slow_link() -> None:
+    table = table_with(lambda *vote: vote[2] + 400 * (ANNA in vote[:2]))
+    table.traffic[ANNA].slow_syncs = [(ms, ms + 200) for ms in range(START_MS, END_MS, 1_500)]
+    assert not [*find_slow_links(table)]
+
+
+@pytest.mark.parametrize("has_slow_disk", [False, True])
+def test_summary_admits_that_slow_rounds_have_no_known_cause(has_slow_disk: bool) -> None:
+    runs = [NodeRun(0, RUN_MS, STOPPED)]
+    report = NodeReport(ANNA, NAMES[:1], (ANNA,), 1, runs, slow_rounds=7)
+    writes = [(ms, ms + 200) for ms in range(START_MS, END_MS, 250) if has_slow_disk]
+    (note,) = summarize([report], [False], {ANNA: Traffic(slow_syncs=writes)}).notes
+    assert "7 rounds took more than a second" in note
+    assert note.endswith("the recordings do not show why") != has_slow_disk
+
+
+@pytest.mark.parametrize(
+    ("waits", "detail"), [(2, "; the recordings do not show why"), (3, ", 3 waiting for ben")]
+)
+def test_peer_is_named_only_for_half_of_the_slow_rounds(waits: int, detail: str) -> None:
+    report = NodeReport(ANNA, NAMES, (0, 1, 2, 3), 3, [NodeRun(0, RUN_MS, STOPPED)], slow_rounds=5)
+    report.slow_rounds_by_slot[BEN] = waits
+    (note,) = summarize([report], [False]).notes
+    assert note.endswith(f"5 rounds took more than a second{detail}")
+
+
+@pytest.mark.parametrize(
+    ("error", "kinds"),
+    [
+        ("store.db is locked by another program", {Kind.CRASH}),
+        ("disk error on store.db", {Kind.CRASH, Kind.SLOW_DISK}),
+    ],
+)
+def test_wait_for_a_locked_database_is_not_a_slow_disk(error: str, kinds: set[Kind]) -> None:
+    report = NodeReport(ANNA, NAMES[:1], (ANNA,), 1, [NodeRun(0, RUN_MS, error)])
+    traffic = Traffic(slow_syncs=[(RUN_MS - 5_000, RUN_MS)])
+    assert {each.kind for each in summarize([report], [False], {ANNA: traffic}).incidents} == kinds
 
 
 @pytest.mark.parametrize(
