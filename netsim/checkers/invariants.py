@@ -30,6 +30,7 @@ from consensus.protocol.effects import (
     BlockLogged,
     CertificateLogged,
     Committed,
+    FetchedLogged,
     FinalLogged,
     Halt,
     LogRecord,
@@ -49,8 +50,10 @@ from consensus.protocol.messages import (
     Header,
     Proposal,
     RevealPaths,
+    StateChunk,
     VoteKind,
     block_hash,
+    parse_frame,
     parse_vote,
     vote_payload,
 )
@@ -58,6 +61,8 @@ from consensus.protocol.validators import Validators
 from consensus.vss.reveal import RevealPayload
 from netsim.checkers.conformance import Conformance, StepError
 from node.replica.replica import Replica
+from node.replica.state import Snapshot
+from node.replica.state_sync import snapshot_to_trees
 
 
 def quorum_of(n: int) -> int:
@@ -135,6 +140,7 @@ class Invariants:
         """For each certificate, the only host that has it, or None once it has been sent."""
         self._stored_certificates: dict[tuple[int, EpochView, int], bytes] = {}
         self._blocks: dict[bytes, tuple[bytes, bytes]] = {}  # blocks that any host has stored
+        self._snapshots: dict[bytes, bytes] = {}  # states that any host has stored, by block hash
         self._chain: list[tuple[bytes, Header]] = []  # the finalized chain
         self._first_height = start_height + 1
         # for each finalized block, the parent (epoch, view) that its child must have
@@ -325,6 +331,10 @@ class Invariants:
                 self._blocks[record.hash] = (record.header, record.body)
             elif isinstance(record, FinalLogged):
                 self._check_stored_final(host, record, records)
+            elif isinstance(record, SnapshotLogged):
+                self._snapshots.setdefault(record.hash, record.state)
+            elif isinstance(record, FetchedLogged):
+                self._check_download(host, record)
             elif isinstance(record, ActionLogged):
                 self._seen_actions[record.envelope] = None
                 if self._unstored_action.get(host) == record.envelope:
@@ -332,6 +342,19 @@ class Invariants:
         self._conformance.store(host, records)
         if any(isinstance(record, VoteLogged) for record in records):
             self._check_stored_with_vote(host)
+
+    def _check_download(self, host: int, record: FetchedLogged) -> None:
+        """Check that state sync stores only true leaves (PROTOCOL 10).
+
+        A node would refuse the whole state later, but a cheater would then have ended its sync.
+        """
+        _, chunk = parse_frame(record.message)
+        if isinstance(chunk, StateChunk) and (state := self._snapshots.get(chunk.hash)):
+            tree = snapshot_to_trees(decode_as(state, Snapshot, is_trusted=True))[chunk.tree]
+            if chunk.leaves != tree[chunk.first :][: len(chunk.leaves)]:
+                raise InvariantViolationError(
+                    f"agreement: host {host} stored a false leaf of tree {chunk.tree} in state sync"
+                )
 
     def _check_sent_action(self, host: int, envelope: bytes) -> None:
         """Check that a host has sent at most one action that it has not yet stored on its disk.

@@ -113,7 +113,7 @@ def _own_nullify_uncounted(patcher: Patcher) -> None:
     patcher.patch(recovery, "_restore_vote", restore_uncounted)
 
 
-@bug("leaves-unchecked", rule="raised", scenario="forgery", seeds=60)
+@bug("leaves-unchecked", rule="agreement", scenario="forgery", seeds=20)
 def _leaves_unchecked(patcher: Patcher) -> None:
     """State sync believes a peer's leaves."""
     patcher.patch(state_sync, "verify_proof", lambda *_args: True)
