@@ -8,7 +8,7 @@ from netsim.runner.patcher import Patcher
 from node.app import home
 from node.group import desk, open_group
 from node.group.desk import Desk
-from node.group.open_group import Place
+from node.group.open_group import OpenGroup, Place
 from node.group.removals import Removals
 from node.group.roster import Roster, load_roster
 from node.results.result_store import ResultStore
@@ -70,6 +70,15 @@ def _removal_without_vote(patcher: Patcher) -> None:
 def _removed_not_barred(patcher: Patcher) -> None:
     """The next table does not bar a removed person."""
     patcher.patch(Roster, "removed_ids", property(lambda _self: ()))
+
+
+@bug("removal-keeps-link", rule="decision", scenario="host-removes", seeds=5)
+def _removal_keeps_link(patcher: Patcher) -> None:
+    """A removed guest can come back with the old code and a new key."""
+    note = OpenGroup.note_removals
+    patcher.patch(
+        OpenGroup, "note_removals", lambda self, ids: note(self, dict.fromkeys(ids, False))
+    )
 
 
 @bug("link-reset-forgotten", rule="decision", scenario="host-resets", seeds=5)

@@ -5,11 +5,13 @@ from typing import Any
 from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
+from node.group.desk import Venue
 from node.group.open_group import Place
 from node.results import standings
 from node.storage.store import NodeStore
+from node.views import table
 from node.web.http.websocket import WebSocket
-from node.web.state import feed
+from node.web.state import feed, service
 from tests.planted.declaration import bug
 
 _PARTY = """
@@ -49,6 +51,21 @@ nodes.count = 2
 workload.think = "4s"
 workload.whims = ["cancel"]
 fault = [{{kind = "end-game", at = "1s"}}, {{kind = "distraction", on = "endings", for = "25s"}}]
+""",
+    "two-hands": """
+tier = "node"
+duration = "5s"
+nodes.count = 1
+table = {guests = [0], rules = ["hands=2", "betting_min_ms=1000"]}
+workload.think = "2s"
+""",
+    "one-of-three-alone": """
+tier = "node"
+duration = "25s"
+nodes.count = 3
+table.guests = [0]
+workload.think = "4s"
+fault = [{kind = "partition", at = "3s", for = "20s", nodes = [0]}]
 """,
     "two-power-cuts": """
 tier = "node"
@@ -118,3 +135,44 @@ def _oldest_rolls_shown(patcher: Patcher) -> None:
         return state_of(self, at, replace(view, recent_rolls=oldest))
 
     patcher.patch(feed.TableFeed, "_state_of", keep_oldest)
+
+
+@bug("phone-stack-not-kept", rule="standings", scenario="close-race", seeds=3)
+def _phone_stack_not_kept(patcher: Patcher) -> None:
+    """A new game with the same stacks gives each phone the buy-in."""
+    expected_stack = Venue.expected_stack
+
+    def buy_in(self: Venue, applicant: Any) -> int:
+        return self.params.buy_in if applicant.guest else expected_stack(self, applicant)
+
+    patcher.patch(Venue, "expected_stack", buy_in)
+
+
+@bug("win-given-early", rule="standings", scenario="missed-game", seeds=3)
+def _win_given_early(patcher: Patcher) -> None:
+    """The leader of a casino game has a win while it still runs."""
+    winners = standings.winners
+
+    def as_if_followed(games: Any, void: Any = ()) -> list[tuple[str, ...]]:
+        return winners([*games, [*games[-1]]], void)[:-1] if games else []
+
+    patcher.patch(standings, "winners", as_if_followed)
+
+
+@bug("next-stake-outdated", rule="screen", scenario="two-hands", seeds=1)
+def _next_stake_outdated(patcher: Patcher) -> None:
+    """A match announces this hand's stake for the next hand."""
+    match_view = table._match
+
+    def repeat_stake(*args: Any) -> Any:
+        view = match_view(*args)
+        return replace(view, next_stake=view.stake) if view and view.next_stake else view
+
+    patcher.patch(table, "_match", repeat_stake)
+
+
+@bug("cut-off-denied", rule="screen", scenario="one-of-three-alone", seeds=1)
+def _cut_off_denied(patcher: Patcher) -> None:
+    """A computer that has lost the others tells its phones that it only waits."""
+    status = service.service_status
+    patcher.patch(feed, "service_status", lambda at: status(at).replace("cut_off", "waiting"))

@@ -60,6 +60,7 @@ class PageChecker:
         _check_motions(view, truth)
         _check_players(state, truth)
         _check_notices(view, truth)
+        _check_service(state, truth)
         expect_fields("the table", state, {"host": host, "descriptor": self._descriptor})
         expect_fields("the table", state, truth.page)
         expect_fields("the seat", state, truth.seat(me))
@@ -153,6 +154,18 @@ def _check_notices(view: Json, truth: Truth) -> None:
     require(voters.issuperset(view["offline"]), "an offline validator that is no validator")
     shortfall = 2 * len(voters) // 3 + 1 - len(voters) + len(view["offline"])
     expect("the missing votes", view["quorum_shortfall"], 0 if view["ended"] else max(0, shortfall))
+
+
+def _check_service(state: Json, truth: Truth) -> None:
+    """Check what tells a phone to stay. A node can be `cut_off` for reasons that no page shows."""
+    view, voters = state["view"], sum(player["votes"] for player in truth.players)
+    if view["ended"]:
+        allowed = ["cut_off" if truth.agreed.membership.lacks_validators else "ended"]
+    elif 2 * len(view["offline"]) > voters:
+        allowed = ["cut_off"]
+    else:
+        allowed = ["waiting" if view["quorum_shortfall"] else "playing", "cut_off"]
+    require(state["service"] in allowed, f"the service {state['service']} instead of {allowed[0]}")
 
 
 def _check_top_wins(roll: Json, payouts: Sequence[Json], truth: Truth) -> None:

@@ -173,13 +173,13 @@ class ObservedTable:
         """Return the independent ledger after the finalized block at `height`."""
         return self.ledger if height == self.ledger.height else self.lineage.ledger_at(height)
 
-    def closing_stacks(self, host: int) -> Iterator[int]:
-        """Yield the stacks that a member may carry to a later table, the likeliest first.
+    def closing_stacks(self, host: int, node: int) -> Iterator[int]:
+        """Yield the stacks that the member `host` may carry to a later table, the likeliest first.
 
-        They are those after each block that the member's own node may have taken for the last.
+        They are those after each block that `node` may have taken for the last.
         """
         slot = self.hosts.index(host)
-        lowest = self.stored_height(host) if host in self.visitors and self.roll_heights else 0
+        lowest = self.stored_height(node) if node in self.visitors and self.roll_heights else 0
         for ledger in map(self.ledger_at, range(self.ledger.height, lowest - 1, -1)):
             if slot < len(ledger.bought_in):
                 yield from (ledger.bought_in[slot] + nets[slot] for nets in ledger.possible_nets())
@@ -315,7 +315,9 @@ class ObservedTables:
             observed.monitor.start()
             self._check_terms(table)
             if earlier is None:
-                self._check_stacks(table)
+                for member, stack in zip(descriptor.members, descriptor.stacks, strict=True):
+                    host = self.hosts.numbers[member.identity]
+                    self.check_stack(observed, host, stack, node=host)
         if earlier is not None:
             with self.checking(earlier):
                 self._check_move(observed, earlier)
@@ -355,24 +357,27 @@ class ObservedTables:
         if (descriptor.continues or table.chain_id) != self.by_chain[table.chain_id].game:
             raise InvariantViolationError("standings: the table does not name its game's first one")
 
-    def _check_stacks(self, table: Table) -> None:
-        """Check the stacks with which the founders start a new game (PROTOCOL 15.4)."""
-        params, descriptor = params_of(table), table.descriptor
-        for member, stack in zip(descriptor.members, descriptor.stacks, strict=True):
-            host = self.hosts.numbers[member.identity]
-            earlier = [each for each in self if descriptor.keeps_stacks and host in each.hosts][
-                ::-1
-            ]
-            # A node that has played no roll of this game may know of no closing stack.
-            is_known = any(host in each.visitors and each.roll_heights for each in earlier[:1])
-            is_right = (stack == params.buy_in and not is_known) or any(
-                stack in each.closing_stacks(host) for each in earlier
+    def check_stack(self, table: ObservedTable, host: int, stack: int, node: int) -> None:
+        """Check the opening stack that `node` proposes for the person at `host` (PROTOCOL 15.1)."""
+        earlier = [each for each in self if host in each.hosts and each.game != table.game][::-1]
+        if not table.table.descriptor.keeps_stacks:
+            earlier = []
+        is_known = any(self._knows_stack(node, host, each) for each in earlier[:1])
+        if stack == params_of(table.table).buy_in and not is_known:
+            return
+        if not any(stack in each.closing_stacks(host, node) for each in earlier):
+            raise InvariantViolationError(
+                f"standings: {self.hosts.names[host]} starts with {stack} chips, which are neither "
+                "the buy-in of a new game nor a closing stack"
             )
-            if not is_right:
-                raise InvariantViolationError(
-                    f"standings: {member.nickname} starts with {stack} chips, which are neither "
-                    "the buy-in of a new game nor a closing stack"
-                )
+
+    def _knows_stack(self, node: int, host: int, table: ObservedTable) -> bool:
+        """Return True if `node` must have a closing stack of `host`, who has been at `table`."""
+        if node not in table.visitors or not table.roll_heights:
+            return False
+        last = self.last_opened[node, table.game]
+        members = last.ledger_at(last.stored_height(node)).identities
+        return host == node or host in last.hosts[: len(members)]
 
     def count(
         self, part: GameTable, current: ObservedTable | None = None, own_height: int = 0
@@ -508,13 +513,14 @@ class NodeObserver:
         with self._tables.checking(self._table):
             for operation in operations:
                 if isinstance(operation, Admit):
-                    self._check_admission(operation.join)
+                    self._check_admission(operation)
                 elif isinstance(operation, Remove):
                     name = members[operation.slot].nickname
                     self._tables.hosts.decisions[self._host].check_removal(name)
 
-    def _check_admission(self, join: bytes) -> None:
+    def _check_admission(self, admit: Admit) -> None:
         hosts, membership = self._tables.hosts, self._runtime.replica.final.membership
+        join = admit.join
         proposed = {
             bytes(request_id(each.member)): each.member for each in membership.join_requests
         }
@@ -524,6 +530,9 @@ class NodeObserver:
             decisions.fail("votes to admit a stranger")
         walks_in = applicant.guest and (join in proposed or hosts.params.join_rule == JoinRule.CODE)
         decisions.check_admission(applicant.nickname, needs_click=not walks_in)
+        if join not in proposed and not admit.replaces:
+            newcomer = hosts.numbers[applicant.identity]
+            self._tables.check_stack(self._table, newcomer, admit.stack, self._host)
 
     def on_receive(self, frames: Sequence[tuple[PeerId, bytes]]) -> None:
         """Note the frames that have arrived, each with the slot of its sender."""

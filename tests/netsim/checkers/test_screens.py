@@ -32,7 +32,7 @@ UNCHECKED = {
         "LobbyState": "terms",
     },
     "It depends on one node's links, clock or build, which no block records.": {
-        "PageState": "guest_address service",
+        "PageState": "guest_address",
         "TableView": "connections guest_servers no_vote_text clock_text version_text clock_ms",
         "AppState": "build",
         "LobbyState": "has_network",
