@@ -7,8 +7,10 @@ given by nickname, as in an `Origin`. This module does no I/O and reads no clock
 from collections.abc import Collection, Mapping, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.protocol.validators import faults_tolerated
+from node.game.params import decode_params
 from node.proofs.checkpoint import Checkpoint
 from node.replica.genesis import Descriptor, Origin
 from node.texts import Text
@@ -139,6 +141,16 @@ def may_go_back(validators: Collection[bytes], identity: bytes) -> bool:
     the only tables whose closed roll a successor throws anew.
     """
     return identity not in validators or faults_tolerated(len(validators)) > 0
+
+
+def has_same_rules(one: Descriptor, other: Descriptor) -> bool:
+    """Return True if two tables differ in no rule that a move must keep. Raises `DecodeError`.
+
+    A checkpoint proves only the last move, so an earlier one could have changed any rule.
+    """
+    first, second = decode_params(one.params), decode_params(other.params)
+    is_same = first == replace(second, barred=first.barred, hall=first.hall)
+    return is_same and one.keeps_stacks == other.keeps_stacks
 
 
 def fits_history(checkpoint: Checkpoint, seals: Sequence[tuple[int, bytes]]) -> bool:

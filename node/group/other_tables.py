@@ -168,7 +168,7 @@ class OtherTables:
             is_wanted = trio.current_time() >= self._ignored_until.get(identity, -math.inf)
             if other.game == own.game:
                 meeting = self._meeting(own, other, locations)
-                if is_wanted and meeting.is_offered and self._history.may_enter(other.chain_id):
+                if is_wanted and meeting.is_offered and self._history.may_enter(other):
                     offers.append(self._for_same_game(offer, meeting))
                 elif meeting.is_rival:
                     rivals.add(self._known_name(identity))

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from consensus.encoding import decode_as
 from consensus.protocol.effects import SealLogged
 from node.errors import OperatorError
-from node.group.branches import Branch, fits_history, may_go_back
+from node.group.branches import Branch, fits_history, has_same_rules, may_go_back
 from node.group.move import may_lose_bets
 from node.group.open_group import OpenGroup
 from node.group.stored_tables import has_run
@@ -37,11 +37,14 @@ class OwnHistory:
         games = {held.summary.game for held in own}
         return branch.game in games or has_run(self._data_dir, branch.chain_id)
 
-    def may_enter(self, chain_id: bytes) -> bool:
-        """Return False if this node has left a table for good."""
-        if not self._data_dir.table_dir(chain_id).superseded.exists():
+    def may_enter(self, branch: Branch) -> bool:
+        """Return False if a table reopens a finished match, or this node has left it for good."""
+        is_over = self._results.counts_finished_match(self._runtime.table.chain_id)
+        if is_over and not branch.is_finished:
+            return False
+        if not self._data_dir.table_dir(branch.chain_id).superseded.exists():
             return True
-        own = self._results.own(chain_id)
+        own = self._results.own(branch.chain_id)
         return own is not None and may_go_back(own.summary.validators, self._group.identity)
 
     def has_ended(self, chain_id: bytes) -> bool:
@@ -51,6 +54,8 @@ class OwnHistory:
 
     def check_start(self, descriptor: Descriptor, checkpoint: Checkpoint) -> None:
         """Raise `OperatorError` unless a table that starts from `checkpoint` is safe to join."""
+        if not has_same_rules(descriptor, self._runtime.table.descriptor):
+            raise OperatorError(Text("rejoin_other_history"))
         if has_run(self._data_dir, checkpoint.chain_id):
             root = self._data_dir.table_dir(checkpoint.chain_id).root
             with closing(open_for_reading(root)) as store:
@@ -106,12 +111,12 @@ class OwnHistory:
         held = max(candidates, key=lambda held: held.rank, default=None)
         if held is None or held.decision or not held.result.evidence:
             return None
+        if self._results.tally(self._group.id).games[game].takes_more_than_bets(held):
+            return None
         summary = held.summary
         if self._missed is None or self._missed[0].id != held.id:
             descriptor = decode_as(held.result.evidence, ResultEvidence).descriptor
             dealers = tuple(p.name for p in summary.players if p.identity in summary.validators)
             branch = Branch(chain_id=summary.chain_id, descriptor=descriptor, dealers=dealers)
             self._missed = held, branch
-        player = summary.player(self._group.identity)
-        floors = [limit.net - limit.offered for limit in self._limits(self._missed[1].descriptor)]
-        return self._missed if player and player.net >= min(floors, default=player.net) else None
+        return self._missed if summary.player(self._group.identity) else None

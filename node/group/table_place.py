@@ -392,7 +392,8 @@ class TablePlace(Place):
     def _terms_to_play_on(self, *, is_roll_held: bool) -> Terms:
         """Return the terms of Continue: a new game with the same stacks, if this one is over."""
         membership = self._membership
-        if is_roll_held or (membership.has_ended and not membership.lacks_validators):
+        is_over = membership.has_ended and not membership.lacks_validators
+        if is_roll_held or is_over or self.group.results.counts_finished_match(self._chain_id):
             return replace(self._same_terms, keeps_stacks=1, continues=b"")
         return self._same_terms
 
@@ -419,10 +420,10 @@ class TablePlace(Place):
             self._other_tables.accept(other_table)
             self._lobby.cancel()
             self.step()
-        elif self._move.is_roll_held:
-            raise OperatorError(Text("cannot_continue"))
         else:
             terms = self._terms_to_play_on(is_roll_held=False)
+            if terms.continues and self._move.is_roll_held:
+                raise OperatorError(Text("cannot_continue"))
             await self.press(shown, terms, without=without, is_proposal=True)
 
     async def new_game(
@@ -553,7 +554,8 @@ class TablePlace(Place):
             move.hear(presence for key, presence in present if key in lobby.founders)
         if move.is_roll_held and not was_held:
             log.warning("roll held height=%d", replica.final.height)
-        if move.is_roll_held and lobby.click and lobby.click.consent.terms.continues:
+        may_continue = self._terms_to_play_on(is_roll_held=move.is_roll_held).continues
+        if lobby.click and lobby.click.consent.terms.continues and not may_continue:
             lobby.cancel()
         move.set_leaving(is_leaving=self._is_moving)
         if move.may_go_back(self._membership, self._present().values()):
@@ -753,6 +755,8 @@ class TablePlace(Place):
         )
         if self._terms_to_play_on(is_roll_held=False).continues:
             view = self._describe_move(view)
+        elif not self._membership.has_ended:
+            view = replace(view, consequences=(Text("move_match_finished"),))
         if self.group.identity not in supporters:  # The others have proposed something else.
             view = replace(view, has_agreed=False, must_confirm=False, waiting_for=())
         if checking := self._rules_check.progress:

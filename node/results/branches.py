@@ -11,7 +11,8 @@ from collections import defaultdict
 from collections.abc import Sequence
 from typing import Literal, TypeAlias
 
-from node.results.standings import Decision, HeldResult, Source, accepted
+from consensus.protocol.validators import faults_tolerated
+from node.results.standings import Decision, HeldResult, Source, accepted, own_identity
 from node.results.summary import Match, Status
 
 WHOLE_GAME_VERSION = 17
@@ -78,6 +79,22 @@ class Game:
                 branch.insert(0, self._tables[table])
         return branch
 
+    def takes_more_than_bets(self, held: HeldResult) -> bool:
+        """Return True if `held` breaks the loss limit (PROTOCOL 15.5) of the player's own result.
+
+        That is their result of the last table that leads to `held`. Without one, they have no bets.
+        """
+        me = own_identity(self._tables.values())
+        if not (me and _has_whole_game(held)):
+            return False
+        attended = (self._tables[t] for t in reversed(_lineage(held)) if self._has_attended(t))
+        own, after = next(attended, None), held.summary.player(me)
+        if own is None or (before := own.summary.player(me)) is None:
+            return after is not None and after.net < 0
+        if after is None or after.name != before.name or after.bought_in < before.bought_in:
+            return True
+        return after.net < own.floor - before.bought_in
+
     def _has_attended(self, table: bytes) -> bool:
         return table in self._tables and self._tables[table].source == Source.OWN
 
@@ -143,7 +160,8 @@ class Game:
             return False
         # Whoever has come over to the chosen branch no longer speaks for the other.
         finishers = chosen.summary.validators
-        backers = self._backers(rival, chosen).difference(finishers, chosen.summary.founders)
+        came_over = {*finishers, *chosen.summary.founders} - _needed_signers(rival)
+        backers = self._backers(rival, chosen) - came_over
         return 2 * len(backers) >= len(fork.summary.validators) and len(backers) >= len(finishers)
 
     def _state_of(self, held: HeldResult) -> ResultState | None:
@@ -216,6 +234,12 @@ def _has_whole_game(held: HeldResult) -> bool:
 
 def _nets(held: HeldResult) -> dict[bytes, int]:
     return {player.identity: player.net for player in held.summary.players if player.net}
+
+
+def _needed_signers(held: HeldResult) -> set[bytes]:
+    """Return the founders of a table without whose votes it cannot have reached `held`."""
+    voters = held.summary.validators
+    return set() if faults_tolerated(len(voters)) else {*voters} & {*held.summary.founders}
 
 
 def _lineage(held: HeldResult) -> list[bytes]:

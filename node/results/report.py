@@ -323,9 +323,9 @@ def _result_views(
         if (state := tally.state_of(held)) is None:
             continue
         sender = names.get(held.sender) or Text("result_unknown_sender")
-        dice: Iterable[Text] = ()
+        caveats: list[Text] = []
         if held.is_verified and (held.result.origins or game.is_elsewhere(held)):
-            dice = _dice_makers(game.branch_of(held), names)
+            caveats += _dice_makers(game.branch_of(held), names)
         if summary.chain_id in attended:
             origin = Text("result_beyond_own", {"sender": sender})
         elif held.is_verified and attended.intersection(dict(held.result.origins)):
@@ -334,6 +334,8 @@ def _result_views(
             origin = Text("result_not_attended", {"sender": sender})
         else:
             origin = _dice_doubt(held, state, sender)
+        if state in UNCOUNTED and game.takes_more_than_bets(held):
+            caveats.append(Text("result_takes_chips"))
         is_followed = held.id in counting and held is not latest
         is_superseded = summary.status == Status.OPEN and is_followed
         no_winner: NoWinner = ""
@@ -349,7 +351,7 @@ def _result_views(
             time_ms=summary.time_ms,
             status="superseded" if is_superseded else summary.status.name.lower(),
             state=state,
-            trust=(_VERDICTS[state],) if state == "played" else (origin, *dice, _VERDICTS[state]),
+            trust=(*(() if state == "played" else (origin, *caveats)), _VERDICTS[state]),
             no_winner=no_winner,
         )
     return views

@@ -31,7 +31,7 @@ from node.results.standings import (
     merge,
     own_identity,
 )
-from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Result, summary_id
+from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Match, Result, summary_id
 from node.storage.files import read_record, write_atomic
 from node.texts import Text
 
@@ -179,6 +179,11 @@ class ResultStore:
         """Return the game of a table, or None if no result of that table is stored."""
         best = self.best(chain_id)
         return self.tally(best.summary.group).games[best.summary.game] if best else None
+
+    def counts_finished_match(self, chain_id: bytes) -> bool:
+        """Return True if the result that counts for the game of a table is a finished match."""
+        game = self.game_at(chain_id)
+        return bool(game and game.chosen and game.chosen.result.match == Match.FINISHED)
 
     def get(self, chain_id: bytes) -> Result | None:
         """Return a table's best stored result, even if the standings exclude it, or None."""

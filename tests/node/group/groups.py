@@ -13,6 +13,7 @@ from consensus.encoding import digest
 from node.control.control import Control
 from node.control.requests import AgreeToLobby, DecideRequest, GetInvite, NextGame, StartGame
 from node.errors import NoTableError, OperatorError
+from node.game.operations import Roll
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
 from node.group.seating import NewTable
 from node.group.stored_tables import store_new_table
@@ -168,6 +169,12 @@ async def together(*players: Player, after: str = "") -> TableView:
     views = [await player.view(is_linked) for player in players]
     assert len({view.chain for view in views}) == 1
     return views[0]
+
+
+async def roll(shooter: Player) -> None:
+    """Close betting, as soon as the validators have dealt."""
+    while (await shooter.control.submit((Roll(0),)))[0].receipt.code:  # noqa: ASYNC110
+        await trio.sleep(0.05)
 
 
 async def end_game(*players: Player) -> str:

@@ -13,7 +13,7 @@ from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.membership import Admit, OpenHall
 from tests.english import english
 from tests.harness.scripted_guests import ScriptedGuest
-from tests.node.group.groups import Player, party, table_of, together
+from tests.node.group.groups import Player, party, roll, table_of, together
 
 pytestmark = pytest.mark.slow
 
@@ -64,6 +64,9 @@ async def test_hall_of_1000_continues_with_its_bets_and_is_returned_to(tmp_path:
         assert len(new.checkpoint) > CHUNK_BYTES
         guests[-1].chain_id = new.chain_id
         await guests[-1].submit(table_of(carla), PASS_BET)
+        await anna.control.submit((SetPaused(0), PASS_BET))
+        await roll(anna)
+        await carla.view(lambda view: view.rolls == 1)
 
 
 async def test_founder_cannot_remove_a_phone_with_the_move_unless_the_other_is_told(

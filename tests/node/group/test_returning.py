@@ -1,6 +1,7 @@
 """A computer returns to a game that others have continued, on loopback (PROTOCOL 15.5)."""
 
 import shutil
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -10,18 +11,24 @@ from msgspec.structs import replace
 from node.control.requests import NextGame
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, Sit
+from node.game.params import encode_params
 from node.game.state import GameState
 from node.lifecycle.node import NodeOptions
 from node.network import backoff
-from node.replica.membership import SetLocked, SetVote
+from node.replica.membership import EndGame, SetLocked, SetVote
+from node.results.report import ID_CHARS
+from node.results.summary import Match
 from node.storage.table_file import load_table
 from node.views.table import TableView
 from tests.node.group.groups import (
+    PARAMS,
+    PLAN,
     Party,
     Player,
     crash_when_storing,
     end_game,
     party,
+    start,
     table_of,
     together,
 )
@@ -179,6 +186,61 @@ async def test_result_of_a_finished_game_counts_with_the_click(
         assert has_left(carla, old)
 
 
+async def finish_match(*players: Player) -> str:
+    """Let the running validators skip to the end of the last hand. Return the table's id."""
+    end_block = GameState.end_block
+
+    def skip(game: GameState) -> tuple[int, ...]:
+        game.clock = replace(game.clock, hands=game.params.hands)
+        return end_block(game)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(GameState, "end_block", skip)
+        for player in players:
+            with suppress(OperatorError):  # The votes before it may have ended the game.
+                await player.control.submit((EndGame(),))
+        for player in players:
+            await player.view(
+                lambda view: view.ended and len(view.next_game.computers) == len(players)
+            )
+    return (await players[0].view()).chain
+
+
+@pytest.mark.parametrize("count", [3, 4])
+async def test_computer_that_counts_a_finished_match_does_not_continue_it(
+    tmp_path: Path, count: int
+) -> None:
+    """One of four gets a later result of its own table. One of three confirms that of the next."""
+    async with party(tmp_path) as group:
+        players = [await group.player(name) for name in ("Anna", "Ben", "Carla", "Dora")[:count]]
+        *others, absent = players
+        match = encode_params(replace(PARAMS, hands=2, max_sessions=1))
+        link = await players[0].host(replace(PLAN, params=match))
+        for player in players[1:]:
+            player.join(link)
+        await start(*players)
+        await absent.control.submit((Sit(0), PASS_BET))
+        await absent.go_home()
+        if count == 3:
+            await play_on(*others)
+        finished = await finish_match(*others)
+        for player in others:
+            await player.control.call(NextGame(action="new"))
+        await together(*others, after=finished)
+        resume(absent)
+        old, results = await absent.view(), absent.node.results
+        best = partial(results.best, bytes.fromhex(finished))
+        await until(lambda: bool((held := best()) and held.result.match == Match.FINISHED))
+        if count == 3 and (held := best()):
+            results.decide(held.id.hex()[:ID_CHARS], counts=True)
+        await go_home(*others)
+        asked = await absent.view(lambda view: view.next_game.is_possible and not view.offer)
+        await absent.control.call(NextGame())
+        await together(absent, after=old.chain)
+        assert finished in counted_tables(absent)
+        assert "finished without you" in str(asked.next_game.consequences[0])
+
+
 async def test_earlier_game_is_not_offered_at_a_table_that_cannot_check_it(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         anna, ben, carla = await without_carla(group)
@@ -235,6 +297,27 @@ async def test_start_that_takes_more_than_her_bets_is_refused(tmp_path: Path) ->
         assert "takes more from you than the bets" in str(view.offer_text)
         assert counted_tables(carla) == [old.chain]
         assert not has_left(carla, old)
+
+
+async def test_table_with_other_rules_is_refused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Anna changes the rules in a first move, and proves only the second."""
+    async with party(tmp_path) as group:
+        anna, carla = await group.table("Anna", "Carla")
+        await carla.go_home()
+        place, params = table_of(anna).place, encode_params(replace(PARAMS, betting_min_ms=1))
+        place._terms_by_hall[False] = replace(place._same_terms, params=params)
+        with monkeypatch.context() as patch:
+            patch.setattr("node.proofs.checkpoint.decode_params", lambda _: PARAMS)
+            await play_on(anna)
+        monkeypatch.setattr("node.group.stall_watch.STALL_SECONDS", 0)
+        await play_on(anna)
+        resume(carla)
+        old = await carla.view()
+        await accept(carla)
+        view = await carla.view(lambda view: view.offer is None)
+        assert (view.chain, "contradicts the game" in str(view.offer_text)) == (old.chain, True)
 
 
 async def test_game_that_she_never_played_takes_nothing(

@@ -11,14 +11,23 @@ from consensus.protocol.messages import FrameType
 from node.bots.player import Bot, agree_to_offers
 from node.control.requests import NextGame, RemovePlayer
 from node.errors import OperatorError
-from node.game.operations import Roll
 from node.game.params import encode_params
 from node.lifecycle.open_table import OpenTable
 from node.replica.effects import PeerId
 from node.settings.table_rules import change_params
 from node.terminal.script import run_line
 from node.views.table import TableView
-from tests.node.group.groups import PARAMS, PLAN, Party, Player, party, start, table_of, together
+from tests.node.group.groups import (
+    PARAMS,
+    PLAN,
+    Party,
+    Player,
+    party,
+    roll,
+    start,
+    table_of,
+    together,
+)
 
 pytestmark = pytest.mark.slow
 
@@ -40,12 +49,6 @@ async def table_with_bets(
         await type_line(player, "sit")
         await type_line(player, bet)
     return players, await anna.view(lambda view: view.layout == 30)
-
-
-async def roll(shooter: Player) -> None:
-    """Close betting, as soon as the validators have dealt."""
-    while (await shooter.control.submit((Roll(0),)))[0].receipt.code:  # noqa: ASYNC110
-        await trio.sleep(0.05)
 
 
 @pytest.mark.parametrize(("rule", "bet"), [("minutes=45", "pass 10"), ("game=sicbo", "big 10")])
@@ -88,6 +91,24 @@ async def test_bot_follows_a_removal_and_bets_once_on_the_roll(tmp_path: Path) -
         if new.shooter != new.me:
             await roll(anna)
         await ben.view(lambda view: view.rolls and "field" in {bet.name for bet in view.own.bets})
+
+
+async def test_bot_follows_a_continue_and_another_rejoins_by_itself(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        (anna, ben, carla), old = await table_with_bets(group)
+        table = table_of(carla).runtime.table
+        await carla.go_home()
+        group.nursery.start_soon(ben.node.for_each_table, lambda _: agree_to_offers(ben.control))
+        await ben.view(lambda view: view.next_game.dealers == ("Anna", "Ben"))
+        await anna.view(lambda view: view.next_game.dealers == ("Anna", "Ben"))
+        await anna.control.call(NextGame())
+        await together(anna, ben, after=old.chain)
+        carla.node.resume(carla.config, table)
+        await carla.view()
+        group.nursery.start_soon(
+            carla.node.for_each_table, lambda _: agree_to_offers(carla.control)
+        )
+        assert (await together(anna, ben, carla, after=old.chain)).layout == 30
 
 
 async def test_computer_that_restarts_after_signing_says_so_and_all_continue(

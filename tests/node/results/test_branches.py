@@ -114,6 +114,38 @@ def test_play_without_the_player_counts_only_while_she_confirms_it(tmp_path: Pat
     assert (winner(store), nets_of(store)["C"]) == ("", -10)
 
 
+@pytest.mark.parametrize(
+    ("changes", "is_warned"),
+    [
+        ({"stack": 900}, False),
+        ({"stack": 899}, True),
+        ({"stack": 0, "bought_in": 100}, True),
+        ({"name": "X"}, True),
+        ({"identity": key_of("X")}, True),
+    ],
+)
+def test_question_says_if_a_result_takes_more_than_her_bets(
+    store: ResultStore, changes: dict[str, object], *, is_warned: bool
+) -> None:
+    store.add(FOUR, Source.OWN, floor=900)
+    her, *others = CD.summary.players
+    forged = replace(her, **changes)
+    bank = CD.summary.bank_closing + her.net - forged.net
+    summary = replace(CD.summary, players=(forged, *others), bank_closing=bank)
+    receive(store, replace(CD, summary=summary))
+    question = standings_text(report_of(store, report_of(store).results[-1].id))
+    assert ("more from you than the bets" in question) == is_warned
+
+
+def test_result_cannot_escape_her_limit_by_omitting_her_table(store: ResultStore) -> None:
+    attend(store, AB)
+    receive(store, CD)
+    game, held = store.game_at(key_of("CD")), store.best(key_of("CD"))
+    assert game
+    assert held
+    assert game.takes_more_than_bets(held)
+
+
 def test_confirming_the_table_that_the_majority_stayed_at_can_be_undone(store: ResultStore) -> None:
     attend(store, FOUR, table("A", FOUR))
     receive(store, ended(table("ABCD", blocks=50)))
@@ -144,7 +176,7 @@ def test_unfinished_match_gives_no_win_where_it_cannot_be_verified(store: Result
     assert (winner(store), nets_of(store)["A"]) == ("", 30)
 
 
-MAJORITY = table("ABC", FIVE)
+THREE, MAJORITY = table("ABC"), table("ABC", FIVE)
 BRANCHES = {
     "equal halves": ([FOUR, ended(AB)], [ended(CD)], ""),
     "half that has shrunk": ([FOUR, ended(AB)], [CD, ended(table("C", CD))], ""),
@@ -156,8 +188,13 @@ BRANCHES = {
     ),
     "invented computers": ([FOUR, ended(AB)], [ended(table("CXYZ", FOUR), validators="CD")], "A"),
     "invented lineage": ([FOUR, ended(AB)], [CD, ended(table("E", CD))], "A"),
-    "half that came over": ([FOUR, ended(AB, validators="AC")], [ended(CD)], "A"),
+    "half that came over": ([FOUR, ended(AB, validators="AC")], [CD, ended(table("D", CD))], "A"),
     "half of long ago": ([FOUR, ended(AB, validators="ABE")], [ended(CD)], "A"),
+    "one who finished both": ([THREE, ended(table("AB", THREE))], [ended(table("CB", THREE))], ""),
+    "one who is said to have finished both": (
+        [THREE, ended(table("A", THREE), validators="AB")],
+        [table("CB", THREE), ended(table("C", table("CB", THREE)), validators="CB")], "A"
+    ),
     "after the end": ([ended(FOUR)], [ended(table("BCD", FOUR))], "A"),
     "later block after the end": ([ended(FOUR)], [table("ABCD", blocks=99)], "A"),
 }  # fmt: skip
