@@ -61,7 +61,7 @@ def _is_due_to(slow_link: Incident, causes: Sequence[Incident]) -> bool:
     covered = merge_periods(
         (cause.start_ms, cause.end_ms or TIME_MS_MAX)
         for cause in causes
-        if set(cause.nodes) & set(slow_link.nodes) and cause.wait_ms_max >= slow_link.wait_ms_max
+        if {*cause.affected} & {*slow_link.nodes} and cause.wait_ms_max >= slow_link.wait_ms_max
     )
     return 2 * overlap_ms(period, covered) >= period[1] - period[0]
 
@@ -111,7 +111,7 @@ def _with_lost_time(table: Table, incidents: Sequence[Incident]) -> Iterator[Inc
     """
     lost_ms: Counter[Incident] = Counter()
     for slot, waits in _waits(table):
-        own = [incident for incident in incidents if slot in incident.nodes]
+        own = [incident for incident in incidents if slot in incident.affected]
         node_lost_ms: Counter[Incident] = Counter()
         for wait in waits:
             for incident in own if account_for(own, wait) else _suspects(table, wait, incidents):

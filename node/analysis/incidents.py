@@ -60,7 +60,8 @@ class Incident(msgspec.Struct, frozen=True):
         heights: The first and last block that the fault can have delayed.
         views: The first and last consensus view during the fault.
         sides: The slots on each side of a partition. For one-way loss, the senders and then the
-            receivers of the lost messages. For phones, only the nodes that lost them.
+            receivers of the lost messages. For phones, only the nodes that lost them. For packet
+            loss without `nodes`, the ends of the lossy links.
         wait_ms_max: The most that the fault can add to one node's wait for a block. For an outage,
             there is no limit.
         lost_ms: The most time that one validator lost to the fault, in waits for a block, or
@@ -82,6 +83,11 @@ class Incident(msgspec.Struct, frozen=True):
     def is_of_phones(self) -> bool:
         """True if `nodes` are phones."""
         return self.kind in {Kind.PHONE_AWAY, Kind.PHONE_LEFT}
+
+    @property
+    def affected(self) -> tuple[int, ...]:
+        """The members whose delays this fault can explain, even if none is known to be at fault."""
+        return self.sides[0] if self.kind is Kind.PACKET_LOSS and self.sides else self.nodes
 
     def accounted_ms(self, wait: Period) -> int:
         """Return how many milliseconds of a node's wait for a block this fault can have caused.

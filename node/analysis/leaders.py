@@ -144,7 +144,7 @@ def _overlaps(failed: Sequence[_Turn], start_ms: int, end_ms: int) -> bool:
 
 def _is_excused(leader: int, turn: _Turn, faults: Sequence[Incident]) -> bool:
     return turn.failure not in _CONCLUSIVE and any(
-        leader in fault.nodes
+        leader in fault.affected
         and (fault.kind is Kind.CLOCK_SKEW or fault.wait_ms_max >= FAILED_VIEW_MS_MIN)
         and fault.start_ms - EXCUSE_MS <= turn.ms <= (fault.end_ms or turn.ms) + EXCUSE_MS
         for fault in faults

@@ -128,7 +128,7 @@ def _is_explained(gap: _Gap, slow: Sequence[Incident]) -> bool:
     nodes closed, the period to explain includes the earlier silence that made the link time out.
     """
     return account_for(
-        (incident for incident in slow if not gap.link.isdisjoint(incident.nodes)),
+        (incident for incident in slow if not gap.link.isdisjoint(incident.affected)),
         (gap.start_ms, gap.end_ms) if gap.has_closed else gap.period,
     )
 

@@ -54,7 +54,8 @@ def find_packet_loss(table: Table) -> Iterator[Incident]:
         packets, lost = sum(each.packets for each in group), sum(each.lost for each in group)
         text = f"{subject}; {lost / packets:.0%} of {packets:,} packets were lost or sent again"
         wait_ms = HEAVY_WAIT_MS_MAX if lost >= HEAVY_LOSS * packets else WAIT_MS_MAX
-        yield Incident(Kind.PACKET_LOSS, nodes, *period, text, wait_ms_max=wait_ms)
+        sides = () if nodes else (tuple(sorted(frozenset().union(*lossy))),)
+        yield Incident(Kind.PACKET_LOSS, nodes, *period, text, sides=sides, wait_ms_max=wait_ms)
 
 
 def _samples_by_route(table: Table) -> dict[tuple[int, int], list[_Sample]]:
@@ -116,7 +117,7 @@ def _attribute(
                 f"{name}'s connection lost packets, on its {links}, while the link between "
                 f"{table.join(min(map(sorted, clean)))} worked"
             )
-        return ends, (
+        return (), (
             f"{name}'s {links} lost packets; the recordings do not show whether {name}'s "
             "connection or the whole network was at fault"
         )

@@ -79,6 +79,11 @@ def test_outage_and_slight_loss_are_not_packet_loss(lost: list[int]) -> None:
     assert not summary_of(2, {ANNA: tcp(BEN, lost)}).incidents
 
 
+def test_loss_on_all_links_of_the_only_recording_blames_nobody() -> None:
+    (incident,) = summary_of(3, {BEN: tcp(ANNA, [14] * 5) + tcp(CARLA, [14] * 5)}).incidents
+    assert (incident.nodes, incident.affected) == ((), (ANNA, BEN, CARLA))
+
+
 def test_absence_is_charged_only_with_its_own_rolls_and_taps() -> None:
     notes = [phones(2, Contact.CONNECTED, CLEO, DORA)]
     notes += [phones(20, Contact.SILENT, CLEO), phones(45, Contact.CONNECTED, CLEO)]
