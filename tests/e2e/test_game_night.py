@@ -182,7 +182,7 @@ def test_table_with_two_restored_computers_says_why_and_continues_with_those_who
         assert reason in why
         assert "type `continue`" in why
     for player in (anna, ben, carla):
-        player.press("Continue at a new table")
+        player.press("Continue where the game stopped")
     anna.press("Start without Dev")
     for player in (ben, carla):
         player.press("Confirm without Dev")

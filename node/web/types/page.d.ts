@@ -80,8 +80,11 @@ declare global {
   interface Game extends NodeGame, Lineage {
     /** A fallback's table has a founder whom the original server has not listed. */
     hasUnknownDealers?: boolean;
-    /** The last change of tables within this game. `at` is in `performance.now()` time. */
-    move?: { at: number; hasDiscarded: boolean };
+    /**
+     * The last change of tables within this game. `at` is in `performance.now()` time.
+     * `netAtLeaving` is the viewer's net at the previous table, if the others went on without them.
+     */
+    move?: { at: number; hasDiscarded: boolean; netAtLeaving?: number };
     /** The viewer's stakes with the pending changes. */
     displayedBets: Stakes;
     /** By `rollKey`. */

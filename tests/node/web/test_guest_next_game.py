@@ -1,5 +1,6 @@
 """A guest's page across the games of a group: following, restoring a seat, and the end."""
 
+import re
 from collections.abc import Callable
 from pathlib import Path
 
@@ -24,7 +25,7 @@ from tests.node.web.phones import (
     sit_down,
     wait_for_fallbacks,
 )
-from tests.node.web.playing import bet_on_field
+from tests.node.web.playing import bet_on_field, sit
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
@@ -105,6 +106,8 @@ def test_pages_keep_the_game_while_a_phones_host_is_absent_and_returns(
     for page in phone, owner, big_screen, absent:
         expect(page.locator("#history .verified")).to_have_count(1)
         page.evaluate("window.isSamePage = true")
+    sit(absent)
+    bet_on_field(absent, 5)
     wire, host = Interceptor(phone), psutil.Process(anna.process.pid)
     host.suspend()
     try:
@@ -126,7 +129,8 @@ def test_pages_keep_the_game_while_a_phones_host_is_absent_and_returns(
     anna.wait_for_view(lambda view: view.get("offer"))
     store = phone.evaluate_handle("import('/lib/store.js')")
     assert store.evaluate("({ game }) => game.host") != "Anna"
-    assert "error" not in anna.call("next-game", {})
+    absent.get_by_role("button", name="Rejoin the game").click()
+    expect(absent.locator("#hint")).to_contain_text(re.compile(r"Since you left, you have \w+ \d+"))
     phone.wait_for_function("({ game }) => game.host === 'Anna'", arg=store)
     bet_on_field(phone, 5)
     phone.locator(".trust").click()

@@ -32,20 +32,33 @@ export function statusOf(game) {
     return { headline, result: "", hint: t("table.hint.tapWaiting"), net, isCall: true };
   if (hasJustMoved(game) && (!key || key === "watching")) {
     const discarded = game.move?.hasDiscarded ? t("table.moved.discarded") : "";
+    const sinceLeaving = resultSinceLeaving(game);
     return {
       headline,
-      result,
-      hint: `${discarded} ${dealersText(game)}`.trim(),
+      result: sinceLeaving ? "" : result,
+      hint: `${discarded || sinceLeaving} ${dealersText(game)}`.trim(),
       net,
       isCall: false,
     };
   }
-  const hidesResult = game.view.paused || game.connectionError;
+  const hidesResult = game.view.paused || game.connectionError || isHeldUp(game);
   return { headline, result: hidesResult ? "" : result, hint, net, isCall: !key };
 }
 
 /** @param {Game} game */
 const hasJustMoved = ({ move }) => move && performance.now() < move.at + MOVE_NOTICE_MS;
+
+/**
+ * Return what a player who has rejoined has won or lost since their last table, or "" if nothing.
+ *
+ * @param {Game} game
+ */
+function resultSinceLeaving({ move, view }) {
+  const me = view.players[view.me];
+  if (!me || move?.netAtLeaving === undefined || move.hasDiscarded) return "";
+  const net = me.net - move.netAtLeaving;
+  return net ? t(net > 0 ? "table.moved.won" : "table.moved.lost", { n: Math.abs(net) }) : "";
+}
 
 /** Return the sentence on who makes the dice of a game that has moved. @param {Game} game */
 export function dealersText({ validatorSet: { names }, hasUnknownDealers }) {

@@ -56,6 +56,7 @@ function facts({ computers: shown, phones, notes, remarks = [], without }, liste
  * @param {() => unknown} place.cancel Withdraws the click.
  * @param {string} [place.awaiting] The status after a click, if only a host can leave someone out.
  * @param {string[]} [place.absent] Those who are missing already. The labels name them too.
+ * @param {boolean} [place.isSecondary] The screen has another main button.
  * @param {string[]} [place.listed] The names that the screen lists elsewhere.
  */
 export function agreementControls(agreement, place) {
@@ -70,7 +71,7 @@ export function agreementControls(agreement, place) {
     const names = formatList(hasAgreed ? without : [...absent, ...without]);
     const text = names ? t(`${prefix}.without`, { names }) : t(`${prefix}.label`);
     const click = () => send({ ...fields, shown, without });
-    if (index) return button(text, click);
+    if (index || place.isSecondary) return button(text, click);
     const caption = !hidesCaption && t(`${prefix}.caption`);
     return primaryButton([text, caption], { onclick: singleClick(click) });
   };

@@ -23,6 +23,11 @@ const state = {
 /** @param {NextGameRequest} fields */
 const send = (fields) => post("next-game", fields);
 const cancel = () => send({ action: "cancel" });
+/** Close the dialog too, which would otherwise go on to offer a game without the others. */
+function declineOffer() {
+  closeSheet();
+  return cancel();
+}
 const reconsider = () => send({ action: "reconsider" });
 /** @param {NodeText | string} text */
 const reasonLine = (text) => text && h("p.reason", nodeText(text));
@@ -43,7 +48,7 @@ export const isStalled = () =>
 function offerControls({ names, terms, is_finished: isFinished, is_asking: isAsking }) {
   const name = formatNames(names);
   const refusal = t(isFinished ? "panels.next.declineResult" : "panels.next.declineOffer");
-  const decline = h("button.secondary", { onclick: cancel }, refusal);
+  const decline = h("button.secondary", { onclick: declineOffer }, refusal);
   const count = names.length;
   if (isAsking) {
     const owners = formatNames(names.map(ownerName));
@@ -64,7 +69,8 @@ function proposal() {
   const { offer, supporters } = game.view.next_game;
   const terms = game.view.next_game.terms.map(nodeText).join("; ");
   const name = formatNames(supporters);
-  const key = terms ? "panels.next.proposed" : "panels.next.proposedSame";
+  const plainKey = game.view.ended ? "panels.next.proposedSame" : "panels.next.continues";
+  const key = terms ? "panels.next.proposed" : plainKey;
   return offer && statusLine(t(key, { name, terms, count: supporters.length }));
 }
 
@@ -88,8 +94,10 @@ function controls(choices) {
   // One player's proposal of a new game must not keep the others from finishing this one.
   if (next.terms.length && next.consequences.length && !next.is_roll_held)
     answers.push({ prefix: "panels.stalled.continue" });
+  const hasDeclined = next.declined.length > 0;
   return [
     offer ? offerControls(offer) : reasonLine(problem),
+    hasDeclined && primaryButton([t("panels.next.reconsider")], { onclick: reconsider }),
     !next.has_agreed && proposal(),
     consequences.length > 0 && h("ul.consequences", consequences),
     agreementControls(next.lacks_game ? { ...agreement, has_agreed: false } : agreement, {
@@ -97,10 +105,9 @@ function controls(choices) {
       send,
       cancel,
       absent: next.absent,
+      isSecondary: hasDeclined,
     }),
     next.lacks_game && h("button.secondary", { onclick: cancel }, t("agreement.cancel")),
-    next.declined.length > 0 &&
-      h("button.secondary", { onclick: reconsider }, t("panels.next.reconsider")),
   ];
 }
 
@@ -189,10 +196,12 @@ export function promptIfStalled() {
   }
   if (state.isRequested) openStalled();
   const { next_game: next, offer } = game.view;
+  // Whoever has declined to rejoin is not urged to split the game.
+  const isSuggested = next.is_suggested && (!game.isLeftBehind || next.offer);
   const situation =
     isOwner && offer
       ? "moved"
-      : next.is_suggested && `stalled ${isOwner ? [next.offer, next.must_confirm] : ""}`;
+      : isSuggested && `stalled ${isOwner ? [next.offer, next.must_confirm] : ""}`;
   if (!situation || situation === state.promptedFor) return;
   state.promptedFor = situation;
   openStalled();

@@ -66,7 +66,8 @@ function leaveTable(before) {
   else forgetBets();
   closeSheet(); // The question whether to continue would hide what has become of a tap.
   if (game.gameId === before.gameId) {
-    game.move = { at: performance.now(), hasDiscarded: !isCarried };
+    const netAtLeaving = before.isLeftBehind ? before.view.players[before.view.me]?.net : undefined;
+    game.move = { at: performance.now(), hasDiscarded: !isCarried, netAtLeaving };
     return;
   }
   state.houseEdges.clear();
