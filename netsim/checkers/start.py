@@ -27,6 +27,17 @@ def check_absent(start: ChainState, origin: ChainState, founders: Collection[int
         is_present = member.guest or seat.player in founders
         if not (is_present or member.removed or seat.riding or seat.sitting_out):
             raise InvariantViolationError(f"absent: the table waits for {member.nickname}")
+    for session in filter(None, start.game.sessions):
+        if session.phase == Phase.CLOSED or not _has_active_player(session):
+            continue
+        shooter = session.player_at(session.shooter_seat())
+        member = start.membership.members[shooter]
+        if not (member.guest or shooter in founders):
+            raise InvariantViolationError(f"absent: {member.nickname} keeps the dice")
+
+
+def _has_active_player(session: GameSession) -> bool:
+    return any(seat and not (seat.riding or seat.sitting_out) for seat in session.seats)
 
 
 def check_start(start: ChainState, ledger: AccountingChecker, origin: ChainState) -> None:
@@ -69,5 +80,7 @@ def _check_session(session: GameSession, right: SessionModel, earlier: GameSessi
     expect("carried: the rolls", (session.serial, session.rolls), (right.serial, right.rolls))
     expect("carried: the point", next(iter(session.board), 0), right.point)
     expect("carried: whether betting is closed", session.phase == Phase.CLOSED, right.closed_at > 0)
-    if session.rolls == earlier.rolls and session.has_shooter() and session.is_seated(earlier.dice):
+    if session.rolls != earlier.rolls or not session.has_shooter():
+        return
+    if session.is_seated(earlier.dice) and not session.sits_out(earlier.dice):
         expect("carried: the seat with the dice", session.dice, earlier.dice)

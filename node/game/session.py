@@ -376,6 +376,13 @@ class GameSession(msgspec.Struct, gc=False):
                 self.writable_seat(index).ready = False
             if seat.riding:
                 self.free_if_done(index)
+        self.skip_idle_shooter()
+
+    def skip_idle_shooter(self) -> None:
+        """In a match, move the dice on to the first player who is not sitting out (R33).
+
+        Other games need no such step, because `shooter_seat` skips those players.
+        """
         if self.is_match and (active := self.sets.active):
             self._give_dice(first_from(active, self.dice))
 

@@ -249,10 +249,16 @@ class GameState(SharedState):
             self._leave(player, op.Leave(slot), 0)
 
     def sit_out(self, player: int) -> None:
-        """Stop waiting for a player in every session. Their seats and bets stay."""
+        """Stop waiting for a player in every session. Their seats and bets stay.
+
+        The dice pass on (R5), but only after any roll for which betting has closed.
+        """
         for slot, session in enumerate(self.sessions):
             if session is not None and (index := session.seated_at(player)) is not None:
-                self._writable_session(slot).writable_seat(index).sitting_out = True
+                writable = self._writable_session(slot)
+                writable.writable_seat(index).sitting_out = True
+                if writable.phase != Phase.CLOSED:
+                    writable.skip_idle_shooter()
 
     def _vacate(self, slot: int, index: int) -> int:
         """Remove a seat's player, and return the number of chips refunded to their stack (R30)."""

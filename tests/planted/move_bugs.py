@@ -6,6 +6,7 @@ from typing import Any
 from netsim.byzantine.faulty_founder import with_theft
 from netsim.runner.patcher import Patcher
 from node.game.params import decode_params
+from node.game.session import GameSession
 from node.game.state import GameState
 from node.group import move
 from node.group.branches import Meeting
@@ -38,6 +39,7 @@ _END = 'kind = "end-game", at = "42s"'
 _NO_NEXT_GAME = "continue", "offer"
 MOVE_SCENARIOS = {
     "one-of-two": party(2, 38, 'kind = "crash", nodes = [1], at = "19s", for = "1h"'),
+    "shooter-sleeps": party(2, 38, lid(0)) + 'table.rules = ["hands=5"]',
     "two-of-three": party(3, 38, lid(2)),
     "last-vote-lost": party(2, 38, at_message(LID, LAST_VOTE)),
     "last-share-lost": party(2, 58, at_message(LID, LAST_SHARE)),
@@ -151,6 +153,12 @@ def _absent_player_robbed(patcher: Patcher) -> None:
 def _absent_player_awaited(patcher: Patcher) -> None:
     """The new table keeps waiting for the absent player."""
     patcher.patch(GameState, "sit_out", lambda _self, _player: None)
+
+
+@bug("absent-shooter-awaited", rule="absent", scenario="shooter-sleeps", seeds=3)
+def _absent_shooter_awaited(patcher: Patcher) -> None:
+    """The absent player keeps the dice of a match."""
+    patcher.patch(GameSession, "skip_idle_shooter", lambda _self: None)
 
 
 @bug("offer-hidden", rule="split", scenario="one-of-two", seeds=1)

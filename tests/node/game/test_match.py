@@ -88,6 +88,17 @@ def test_player_who_gets_the_dice_at_the_last_moment_keeps_them(
     assert (sitting_out(game), game.state.shooter(0)) == ([], 1)
 
 
+def test_absent_shooter_passes_the_dice_unless_betting_has_closed() -> None:
+    betting, closed = start(), start()
+    for game in betting, closed:
+        game.bet(1, PASS, 10)
+        game.roll(FOUR)
+    closed.expect_ok((0, op.Roll(0)))
+    for game in betting, closed:
+        game.state.sit_out(0)
+    assert (betting.state.shooter(0), closed.state.shooter(0)) == (1, 0)
+
+
 def test_bet_does_not_take_the_dice_after_everybody_has_sat_out() -> None:
     game = start()
     game.bet(1, PASS, 10)
