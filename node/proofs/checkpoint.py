@@ -100,11 +100,13 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
 
         A notarized block extends every final block of a lower view. `other` loses if it contradicts
         one of these seals, because the validators of an earlier epoch can sign any other history.
+        Raises `RefutedError` if the rolls of a forged state cannot be settled.
         """
         extends = other.chain_id == self.chain_id and other.seals[: len(self.seals)] == self.seals
-        if extends and (len(other.seals), other.view) > (len(self.seals), self.view):
-            return other.with_settlements(self.proof.settlements)
-        return self.with_settlements(other.proof.settlements)
+        with _refuting():
+            if extends and (len(other.seals), other.view) > (len(self.seals), self.view):
+                return other.with_settlements(self.proof.settlements)
+            return self.with_settlements(other.proof.settlements)
 
     def successor(self, draft: Descriptor) -> tuple[Descriptor, ChainState]:
         """Return `draft` as the descriptor of a table that continues from here, and its start.
