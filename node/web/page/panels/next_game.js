@@ -28,6 +28,8 @@ function declineOffer() {
   closeSheet();
   return cancel();
 }
+/** Return false if Continue starts a new game, because the others have finished this match. */
+const continuesGame = () => game.view.next_game.dealers.length > 0;
 const reconsider = () => send({ action: "reconsider" });
 /** @param {NodeText | string} text */
 const reasonLine = (text) => text && h("p.reason", nodeText(text));
@@ -88,7 +90,7 @@ function controls(choices) {
     next.computers.length === 1 && game.validators.length > 1 && !next.consequences.length;
   const agreement = { ...next, remarks: isAlone ? [t("panels.stalled.alone")] : [] };
   const consequences = next.consequences.map((text) => h("li", nodeText(text)));
-  const hidesCaption = game.view.ended || next.terms.length > 0;
+  const hidesCaption = game.view.ended || next.terms.length > 0 || !continuesGame();
   /** @type {Choice[]} */
   const answers = [{ ...choices[0], fields: { offer: next.offer }, hidesCaption }];
   // One player's proposal of a new game must not keep the others from finishing this one.
@@ -147,7 +149,7 @@ function stalledSheet() {
         prefix: game.view.match ? "panels.stalled.endMatch" : "panels.stalled.end",
         fields: { action: "new", keep_stacks: true },
       }
-    : { prefix: "panels.stalled.continue" };
+    : { prefix: "panels.stalled.continue", hidesCaption: !continuesGame() };
   const choices = () => h("div.choices wrapping", controls([choice]));
   if (game.isLeftBehind) return [t("panels.stalled.movedTitle"), choices()];
   const online = game.validators.filter((name) => !offline.includes(name));
