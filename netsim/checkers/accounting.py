@@ -176,6 +176,8 @@ class AccountingChecker:
         for session in self._sessions.values():
             session.is_carried = session.closed_at > 0
             session.sitting_out |= {slot: None for slot in session.seats if slot not in present}
+            if not session.is_carried and any(p in session.sitting_out for p in session.shooter):
+                session.shooter = ()
 
     def _is_barred(self, identity: bytes) -> bool:
         return hashlib.sha256(identity).digest()[:8] in self._params.barred

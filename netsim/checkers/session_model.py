@@ -59,7 +59,7 @@ class SessionModel:
     is_quick: bool = False
     """True in a match if the last roll neither set nor decided the point that is on."""
     shooter: tuple[int, ...] = ()
-    """The shooter that a match's last roll announced, until that player leaves or passes."""
+    """The shooter that a match's last roll announced, until they leave, pass or are absent."""
     is_called: bool = False
     """True from when the shooter or a timer requests a roll until the roll's bets are paid."""
     caller: int | None = None
