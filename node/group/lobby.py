@@ -75,6 +75,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
             agreed to.
         other_table: The id of the offer to join another table instead, or empty.
         new: The devices that are marked as new. By agreeing, the player recognizes them.
+        is_game_over: The table's game cannot be continued, so a click starts a new one.
     """
 
     terms: Terms | None = None
@@ -85,6 +86,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
     shows_draft: bool = False
     other_table: bytes = b""
     new: tuple[Entry, ...] = ()
+    is_game_over: bool = False
 
     @property
     def id(self) -> str:
@@ -92,7 +94,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
 
         A client sends it with the player's agreement, which then covers only what the player saw.
         """
-        named = (self.terms,) if self.terms else (), int(self.shows_draft)
+        named = (self.terms,) if self.terms else (), int(self.shows_draft), int(self.is_game_over)
         fields = (self.computers, self.phones, self.barred, self.stacks, self.other_table, *named)
         return digest("screen", encode((*fields, self.new)))[:16].hex()
 
@@ -575,6 +577,7 @@ class Lobby:
                 terms=self.last_click.consent.terms, computers=_sorted(founders),
                 barred=situation.entries_among(params.barred), stacks=tuple(stacks),
                 shows_draft=True, phones=present.phones, other_table=present.other_table,
+                is_game_over=present.is_game_over,
             ), differences  # fmt: skip
         computers = {computer.identity: computer for computer in present.computers}
         if self.click is not None and situation.host in {b"", self._identity}:

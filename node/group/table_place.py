@@ -391,11 +391,15 @@ class TablePlace(Place):
 
     def _terms_to_play_on(self, *, is_roll_held: bool) -> Terms:
         """Return the terms of Continue: a new game with the same stacks, if this one is over."""
-        membership = self._membership
-        is_over = membership.has_ended and not membership.lacks_validators
-        if is_roll_held or is_over or self.group.results.counts_finished_match(self._chain_id):
+        if is_roll_held or self._is_game_over:
             return replace(self._same_terms, keeps_stacks=1, continues=b"")
         return self._same_terms
+
+    @property
+    def _is_game_over(self) -> bool:
+        """True if the game has ended for good, or is a match that the others have finished."""
+        has_ended = self._membership.has_ended and not self._membership.lacks_validators
+        return has_ended or self.group.results.counts_finished_match(self._chain_id)
 
     async def continue_game(self, offer: str, shown: str, without: Collection[str]) -> None:
         """Agree to continue a stopped game at a new table.
@@ -420,6 +424,8 @@ class TablePlace(Place):
             self._other_tables.accept(other_table)
             self._lobby.cancel()
             self.step()
+        elif self._screen(shown).is_game_over != self._is_game_over:
+            raise OperatorError(Text("offer_changed"))
         else:
             terms = self._terms_to_play_on(is_roll_held=False)
             if terms.continues and self._move.is_roll_held:
@@ -622,6 +628,7 @@ class TablePlace(Place):
             computers=(own, *(presence.sender for presence in present.values())),
             phones=self.phones(),
             other_table=next((other.id for other in self._other_tables.offers()), b""),
+            is_game_over=self._is_game_over,
         )
         if self._membership.has_ended:
             computers = (Entry.of(computer.member) for computer in screen.computers)
@@ -753,7 +760,7 @@ class TablePlace(Place):
             terms=() if terms is None else _terms_text(terms, self._same_terms),
             supporters=tuple(names[key] for key in supporters),
         )
-        if self._terms_to_play_on(is_roll_held=False).continues:
+        if not self._is_game_over:
             view = self._describe_move(view)
         elif not self._membership.has_ended:
             view = replace(view, consequences=(Text("move_match_finished"),))

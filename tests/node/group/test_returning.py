@@ -241,6 +241,22 @@ async def test_computer_that_counts_a_finished_match_does_not_continue_it(
         assert "finished without you" in str(asked.next_game.consequences[0])
 
 
+async def test_late_click_on_continue_does_not_agree_to_a_new_game(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        anna, ben = [await group.player(name) for name in ("Anna", "Ben")]
+        match = encode_params(replace(PARAMS, hands=1, max_sessions=1))
+        ben.join(await anna.host(replace(PLAN, params=match)))
+        await start(anna, ben)
+        await ben.go_home()
+        asked = await anna.view(lambda view: view.next_game.dealers)
+        resume(ben)
+        await anna.view(lambda view: not view.next_game.is_possible)
+        await finish_match(anna, ben)
+        with pytest.raises(OperatorError, match="that offer has changed"):
+            await anna.control.call(NextGame(shown=asked.next_game.shown))
+        assert not (await anna.view()).next_game.has_agreed
+
+
 async def test_earlier_game_is_not_offered_at_a_table_that_cannot_check_it(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         anna, ben, carla = await without_carla(group)
