@@ -72,9 +72,9 @@ class Room:
         assert isinstance(place, TablePlace)
         vars(place._move).update(has_left=True, may_go_back=lambda *_: False)
 
-    def close_lid(self, seconds: int = 100) -> None:
-        self.computers[0].process.suspend(seconds * 1_000_000)
-        self.run._take_offline(0, self.computers[0].process.blocked_until_us)
+    def close_lid(self, seconds: int = 100, index: int = 0) -> None:
+        self.computers[index].process.suspend(seconds * 1_000_000)
+        self.run._take_offline(index, self.computers[index].process.blocked_until_us)
 
 
 async def until(condition: Callable[[], object], seconds: float = LIMIT_SECONDS) -> None:
@@ -158,6 +158,22 @@ def test_phone_returns_to_its_computer_only_once_that_plays_steadily() -> None:
         await until(lambda: room.servers() == [0])
 
     play(script, 4)
+
+
+@pytest.mark.parametrize(("computers", "asleep"), [(2, [1]), (2, [0]), (3, [2]), (4, [0, 3])])
+def test_tap_counts_within_20_seconds_of_a_closed_lid(computers: int, asleep: list[int]) -> None:
+    async def script(room: Room) -> None:
+        (phone,) = room.phones
+        old = phone.document["chain"]
+        await trio.sleep(20)  # A node that has just started first looks for the others.
+        for index in asleep:
+            room.close_lid(index=index)
+        with trio.fail_after(LIMIT_SECONDS):
+            await until(lambda: phone.document.get("chain", old) != old)
+            _, results = await phone.submit([Sit(0), PASS_BET])
+        assert not results[1]["refused"]
+
+    play(script, computers, continues=True)
 
 
 def test_phone_follows_a_locked_game_and_never_shows_the_table_that_was_left() -> None:
