@@ -26,12 +26,12 @@ from node.group.table_place import TablePlace
 from node.proofs.checkpoint import Checkpoint, CheckpointProof, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.effects import ReplicaEffect
-from node.replica.genesis import NONCE_BYTES, Descriptor
+from node.replica.genesis import NONCE_BYTES, Descriptor, start_hash
 from node.replica.replica import Replica
 from node.replica.state import ChainState, assemble_state, encode_snapshot
 from node.results.result_exchange import ResultExchange
 from node.results.summary import Result
-from node.storage.table_file import is_accepted_by
+from node.storage.table_file import Table, is_accepted_by, sign_accept
 
 STOLEN_CHIPS = 500
 _WITHOUT_SHARES = FrameType.VOTE, FrameType.CERTIFICATE, FrameType.STATUS, FrameType.ACTION
@@ -45,11 +45,13 @@ class FounderAttack:
         behavior: The kind of cheating.
         fail: Ends the run if one of them signs a false start. The node would handle an exception.
         frames: How many messages the attack has withheld or changed.
+        forged: The table that a `forged-move` offers in place of the node's own.
     """
 
     behavior: FounderCheat
     fail: Callable[[InvariantViolationError], None]
     frames: int = 0
+    forged: Table | None = None
     _drafts: dict[Descriptor, bool] = field(default_factory=dict)  # True if its start is false.
     _has_signature: bool = False
 
@@ -61,8 +63,12 @@ class FounderAttack:
         self.frames += len(effects) - len(kept)
         return kept
 
-    def rewrite(self, place: TablePlace, heard: Presence, presence: Presence) -> Presence:
-        """Return what the node tells the founder whose presence is `heard`."""
+    def rewrite(self, place: TablePlace, heard: Presence | None, presence: Presence) -> Presence:
+        """Return what the node tells the peer whose presence is `heard`, if that has arrived."""
+        if self.behavior == "forged-move":
+            return self._offer_forged_table(place, heard, presence)
+        if heard is None:
+            return presence
         self._check_signature(heard)
         if (true := place._move.checkpoint) is None or not (
             presence.checkpoint and presence.consent
@@ -76,12 +82,28 @@ class FounderAttack:
             chunk=chunk_for(heard, claimed.id, encode(claimed.proof)),
         )  # fmt: skip
 
+    def _offer_forged_table(
+        self, place: TablePlace, heard: Presence | None, presence: Presence
+    ) -> Presence:
+        table = place._runtime.table
+        if not (presence.table and table.start and len(table.descriptor.members) == 1):
+            return presence
+        self.frames += 1
+        forged = self.forged = self.forged or _moved_after_theft(place)
+        chunk = chunk_for(heard, forged.chain_id, forged.checkpoint) if heard else ()
+        return replace(presence, table=(forged.record,), chunk=chunk)
+
+    def check_arrival(self, name: str, table: Table) -> None:
+        """Check the table to which the node of the player `name` moves."""
+        if self.forged is not None and table.chain_id == self.forged.chain_id:
+            text = f"absent: {name} returns to a table that has taken chips that were not bet"
+            self.fail(InvariantViolationError(text))
+
     def _falsify(self, place: TablePlace, true: Checkpoint) -> Checkpoint:
         table, slot = place._runtime.table, place._runtime.replica.player or 0
         match self.behavior:
             case "stale-checkpoint":
-                proof = CheckpointProof(table.descriptor, table.accepts, (), b"", b"", table.start)
-                return verify_checkpoint(encode(proof), verify)
+                return _start_of(table)
             case "forged-checkpoint" if true.proof.header:
                 state, old = with_theft(true.state, slot), decode_as(true.proof.header, Header)
                 header = encode(replace(old, view=old.view + 1, state_root=state.root))
@@ -115,6 +137,23 @@ class FounderAttack:
                     self.fail(InvariantViolationError(text))
 
 
+def _start_of(table: Table) -> Checkpoint:
+    proof = CheckpointProof(table.descriptor, table.accepts, (), b"", b"", table.start)
+    return verify_checkpoint(encode(proof), verify)
+
+
+def _moved_after_theft(place: TablePlace) -> Table:
+    """Return a sole founder's table after a theft and a further move, whose proof is valid."""
+    true, keys = place._runtime.table, place.group.player.keys
+
+    def signed(descriptor: Descriptor, start: bytes = b"") -> Table:
+        return Table(descriptor, (sign_accept(keys, descriptor),), true.addresses, start)
+
+    start = encode_snapshot(with_theft(_start_of(true).state, place._runtime.replica.player or 0))
+    robbed = _start_of(signed(replace(true.descriptor, start=start_hash(start)), start))
+    return robbed.complete(signed(robbed.successor(true.descriptor)[0]))
+
+
 def with_theft(state: ChainState, thief: int) -> ChainState:
     """Return `state` with up to `STOLEN_CHIPS` moved to the slot `thief` from the one before it."""
     game = state.game.fork()
@@ -131,18 +170,23 @@ def with_theft(state: ChainState, thief: int) -> ChainState:
 def cheating_founders(attack_of: Callable[[bytes], FounderAttack | None]) -> Iterator[None]:
     """Within this context, apply the attack that `attack_of` has for each node's identity key."""
     presence_for, supplied = TablePlace._presence_for, ResultExchange.supplied
+    move_to = TablePlace._move_to
 
     def rewrite(place: TablePlace, peer: Peer, presence: Presence) -> Presence:
         presence, attack = presence_for(place, peer, presence), attack_of(place.group.identity)
-        if attack is None or peer.presence is None:
-            return presence
-        return attack.rewrite(place, peer.presence, presence)
+        return presence if attack is None else attack.rewrite(place, peer.presence, presence)
+
+    def check_arrival(place: TablePlace, table: Table) -> None:
+        for attack in filter(None, (attack_of(each.identity) for each in table.descriptor.members)):
+            attack.check_arrival(place.own.member.nickname, table)
+        move_to(place, table)
 
     def hide_results(exchange: ResultExchange, peer: bytes) -> list[Result]:
         return [] if attack_of(exchange._identity) else supplied(exchange, peer)
 
     with (
         patch.object(TablePlace, "_presence_for", rewrite),
+        patch.object(TablePlace, "_move_to", check_arrival),
         patch.object(ResultExchange, "supplied", hide_results),
     ):
         yield

@@ -22,6 +22,7 @@ class Founding(msgspec.Struct, frozen=True):
         continues: True for the same game, and False for a new one.
         phones: The names of the phones on the screen.
         warns: The screen said that final bets may be lost.
+        keeps_stacks: The player chose that a new game keeps the stacks, or the screen said so.
     """
 
     computers: Collection[str]
@@ -29,6 +30,7 @@ class Founding(msgspec.Struct, frozen=True):
     continues: bool = False
     phones: Collection[str] = ()
     warns: bool = False
+    keeps_stacks: bool = False
 
 
 class Consents:
@@ -95,14 +97,15 @@ class Consents:
         if is_return or self._name not in map(person_of, founders):
             return is_invited
         clicks = self._foundings if is_invited else unused
-        return _covers(clicks, founders, continues=bool(descriptor.continues))
+        return _covers(clicks, descriptor)
 
 
-def _covers(clicks: Sequence[Founding], founders: Collection[str], *, continues: bool) -> bool:
-    founders = [*map(person_of, founders)]
+def _covers(clicks: Sequence[Founding], descriptor: Descriptor) -> bool:
+    founders = [person_of(member.nickname) for member in descriptor.members]
     left_out = [person_of(name) for click in clicks for name in click.without]
     return any(
-        click.continues == continues
+        click.continues == bool(descriptor.continues)
+        and (click.continues or click.keeps_stacks == bool(descriptor.keeps_stacks))
         and all(name in founders or name in left_out for name in map(person_of, click.computers))
         and not any(name in founders for name in map(person_of, click.without))
         for click in clicks

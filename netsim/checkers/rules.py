@@ -60,7 +60,7 @@ RULES = {
     "left": "After signing a successor, a node sends no vote or share that its table relies on.",
     "lost-bet": "A move keeps every final block, unless it cannot be sure to and has said so.",
     "rethrown": "No roll that anybody could know is thrown again.",
-    "reopened": "A node that has finished a match never plays on in it.",
+    "reopened": "A node that has finished a match, or counts its end, never plays on in it.",
     "premature": "Continue is not suggested for an absence of under 10 seconds.",
     "absent": "A player who is absent at a move sits out, and loses at most her open bets.",
     "step": "In a flood of phones, no step of a node does more than a bounded amount of work.",

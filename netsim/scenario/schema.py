@@ -701,7 +701,8 @@ class FaultyFounder(NodeFault, tag="faulty-founder", frozen=True):
         behavior: With `two-drafts`, a host replaces its draft once that is signed. A `forged-start`
             or `forged-checkpoint` takes 500 chips from another player. A `stale-checkpoint` is the
             table's start, and with a `hidden-settlement` the last roll seems to be pending. With a
-            `withheld-share`, the node also learns the dice and keeps them to itself.
+            `withheld-share`, the node also learns the dice and keeps them to itself. With a
+            `forged-move`, a sole founder offers the others a table with a valid proof, and a theft.
     """
 
     behavior: FounderCheat = "withheld-signature"

@@ -1,5 +1,6 @@
 """Planted bugs in playing on without a computer, and in its return (PROTOCOL 15.5 and 15.6)."""
 
+from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
 
@@ -13,16 +14,21 @@ from node.group.branches import Meeting
 from node.group.lobby import Lobby, Situation
 from node.group.move import Move
 from node.group.other_tables import OtherTables
+from node.group.own_history import OwnHistory
 from node.group.stall_watch import StallWatch
 from node.group.table_place import TablePlace
 from node.proofs import checkpoint
 from node.proofs.checkpoint import own_checkpoint
 from node.replica.carry import carry
 from node.replica.genesis import Origin
+from node.replica.loss_limit import LossLimit
 from node.replica.replica import Replica
 from node.results import branches
-from node.results.branches import Game
+from node.results.branches import Game, Tally
+from node.results.result_store import ResultStore
 from node.results.standings import Source, accepted
+from node.results.summary import Match
+from node.web.state import service
 from tests.planted.declaration import bug
 from tests.stress.lids import (
     LAST_SHARE,
@@ -31,12 +37,35 @@ from tests.stress.lids import (
     at_message,
     cheating,
     failed_move,
+    forged_move,
     lid,
     party,
 )
 
 _END = 'kind = "end-game", at = "42s"'
 _NO_NEXT_GAME = "continue", "offer"
+_WITHOUT_PEERS = 'kind = "partition", groups = [[0], [1, 2, 3]], at = "5s", for = "1h"'
+_ONE_PHONE = 'table.guests = [0]\nworkload.think = "4s"\nliveness.rolls = 0'
+_SHORT_MATCH = """
+table.rules = ["hands=1", "betting_min_ms=1000"]
+workload.think = "1s"
+liveness.rolls = 0
+"""
+
+
+def _cut_off(node: int, at: str, duration: str = "1h") -> str:
+    return f'kind = "partition", nodes = [{node}], at = "{at}", for = "{duration}"'
+
+
+def _distracted(node: int, at: str, duration: str = "1h") -> str:
+    return f'kind = "distraction", nodes = [{node}], at = "{at}", for = "{duration}"'
+
+
+def _match(seconds: int, *faults: str, buttons: Sequence[str]) -> str:
+    """Return a match of one hand at two computers, whose players roll as soon as they can."""
+    return party(2, seconds, *faults, buttons=buttons, roll_ms=0) + _SHORT_MATCH
+
+
 MOVE_SCENARIOS = {
     "one-of-two": party(2, 38, 'kind = "crash", nodes = [1], at = "19s", for = "1h"'),
     "shooter-sleeps": party(2, 38, lid(0)) + 'table.rules = ["hands=5"]',
@@ -52,6 +81,18 @@ MOVE_SCENARIOS = {
     "two-drafts": cheating("two-drafts"),
     "forged-start": cheating("forged-start"),
     "forged-checkpoint": cheating("forged-checkpoint"),
+    "forged-move": forged_move(),
+    "equal-halves": party(2, 38, _cut_off(1, "19s")) + "liveness.rolls = 0",
+    "one-half-finishes": _match(
+        50, _cut_off(1, "2s", "40s"), _distracted(1, "18s"), buttons=_NO_NEXT_GAME,
+    ),
+    "both-halves-finish": _match(60, _cut_off(1, "6s"), buttons=["continue"]),
+    "end-confirmed": _match(
+        50, _distracted(0, "0s", "3s"), _distracted(1, "0s"),
+        'kind = "crash", nodes = [1], at = "2s", for = "1h"', buttons=["continue"],
+    ),
+    "match-ended-early": _match(8, 'kind = "end-game", at = "6s"', buttons=[]),
+    "one-of-four-alone": party(4, 40, _WITHOUT_PEERS, buttons=[]) + _ONE_PHONE,
 }  # fmt: skip
 
 
@@ -201,3 +242,64 @@ def _origin_misnamed(patcher: Patcher) -> None:
         return Origin(table, height, bytes(32), names)
 
     patcher.patch(checkpoint, "Origin", misname)
+
+
+@bug("loss-unlimited", rule="absent", scenario="forged-move", seeds=1)
+def _loss_unlimited(patcher: Patcher) -> None:
+    """A computer returns to any certified start, whatever its player has lost there."""
+    patcher.patch(LossLimit, "allows", lambda _self, _state: True)
+
+
+@bug("halves-swap", rule="split", scenario="equal-halves", seeds=1)
+def _halves_swap(patcher: Patcher) -> None:
+    """A computer does not tell the others that it is moving to their table."""
+    patcher.patch(OtherTables, "_joins", b"")
+    patcher.patch(OtherTables, "is_welcome", True)
+
+
+@bug("podium-left", rule="reopened", scenario="one-half-finishes", seeds=3)
+def _podium_left(patcher: Patcher) -> None:
+    """A computer that has finished a match is offered a branch that still plays it."""
+    patcher.patch(Meeting, "is_offered", property(lambda self: self.is_rival and self.lead >= 0))
+    patcher.patch(OwnHistory, "may_enter", lambda _self, _branch: True)
+
+
+@bug("counted-end-ignored", rule="reopened", scenario="end-confirmed", seeds=3)
+def _counted_end_ignored(patcher: Patcher) -> None:
+    """A player who counts the others' end of a match can still continue it."""
+    patcher.patch(ResultStore, "counts_finished_match", lambda _self, _chain_id: False)
+
+
+@bug("unfinished-match-won", rule="standings", scenario="match-ended-early", seeds=3)
+def _unfinished_match_won(patcher: Patcher) -> None:
+    """The leader of a match that was ended early gets a win."""
+    _give_wins(patcher, Match.UNFINISHED)
+
+
+@bug("both-halves-win", rule="standings", scenario="both-halves-finish", seeds=3)
+def _both_halves_win(patcher: Patcher) -> None:
+    """Equal halves that have both finished a match each have a winner."""
+    _give_wins(patcher, Match.FINISHED)
+
+
+def _give_wins(patcher: Patcher, match: Match) -> None:
+    judge = Tally.__init__
+
+    def judge_leniently(self: Tally, *args: Any) -> None:
+        judge(self, *args)
+        self.void -= {held.summary.game for held in self.counted if held.result.match == match}
+
+    patcher.patch(Tally, "__init__", judge_leniently)
+
+
+@bug("stranded-phone-kept", rule="phone", scenario="one-of-four-alone", seeds=1)
+def _stranded_phone_kept(patcher: Patcher) -> None:
+    """A computer that has lost the others answers a phone's probe as if it were playing."""
+    patcher.patch(service, "service_status", lambda _table: "playing")
+
+
+@bug("keep-stacks-ignored", rule="consent", scenario="last-share-lost", seeds=1)
+def _keep_stacks_ignored(patcher: Patcher) -> None:
+    """A new game starts with the buy-in, although the player has chosen to keep the stacks."""
+    new_game = TablePlace.new_game
+    patcher.patch(TablePlace, "new_game", lambda *args, **_: new_game(*args, keeps_stacks=False))

@@ -46,7 +46,11 @@ _FATES = {
 
 
 def party(
-    computers: int, seconds: int, *faults: str, buttons: Sequence[str] = get_args(Button)
+    computers: int,
+    seconds: int,
+    *faults: str,
+    buttons: Sequence[str] = get_args(Button),
+    roll_ms: int = ROLL_MS,
 ) -> str:
     """Return a scenario without a name. Each of `faults` has the keys of one fault."""
     entries = "".join(f"    {{{fault}}},\n" for fault in faults)
@@ -55,7 +59,7 @@ tier = "node"
 duration = "{seconds}s"
 nodes = {{count = {computers}, speeds = []}}
 link.latency = "2ms"
-workload.roll_every = "{ROLL_MS}ms"
+workload.roll_every = "{roll_ms}ms"
 workload.buttons = {[*buttons]}
 workload.reaction = "200ms"
 liveness.within = "80s"
@@ -91,6 +95,12 @@ def failed_move(computers: int) -> tuple[str, str]:
 def cheating(cheat: FounderCheat) -> str:
     """Return a scenario with a cheating host, in which node 2 leaves just after its shares."""
     return party(3, 62, founder(cheat, HOSTS[3]), lid(2, at_ms=ROLL_MS + 9))
+
+
+def forged_move() -> str:
+    """Return a scenario in which node 1 is offered a table that robs it, then the true one."""
+    new_links = 'kind = "reset", nodes = [1], at = "45s"'  # A link's table is read only once.
+    return party(2, 46, founder("forged-move", 0, seconds=44), lid(1, seconds=17), new_links)
 
 
 @dataclass(frozen=True)

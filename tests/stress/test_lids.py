@@ -11,6 +11,7 @@ from tests.stress.lids import (
     SERIES,
     cheating,
     failed_move,
+    forged_move,
     lid,
     party,
     play,
@@ -32,7 +33,7 @@ def test_lost_message_decides_what_becomes_of_the_roll(series: str, nth: int, fa
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("cheat", get_args(FounderCheat))
+@pytest.mark.parametrize("cheat", [c for c in get_args(FounderCheat) if c != "forged-move"])
 def test_cheating_host_gets_no_false_signature_and_no_other_roll(cheat: FounderCheat) -> None:
     evening = play(cheating(cheat), until_ms=60_000)
     assert "faulty-founder" in [record.kind for record in evening.faults]
@@ -41,6 +42,13 @@ def test_cheating_host_gets_no_false_signature_and_no_other_roll(cheat: FounderC
     )
     if cheat not in {"withheld-share", "two-drafts"}:  # These end with other clicks.
         assert evening.times_of("press", "Continue without player 0")
+
+
+@pytest.mark.extended
+def test_returning_computer_refuses_a_table_that_has_robbed_it() -> None:
+    evening = play(forged_move(), until_ms=40_000)
+    assert evening.times_of("press", "Rejoin")
+    assert [event.host for event in evening.events if event.text == "opens table 2"] == [0]
 
 
 @pytest.mark.extended

@@ -22,6 +22,7 @@ from node.network.invite import parse_invite
 from node.results.report import ResultView
 from node.settings.new_table import request_for
 from node.settings.table_rules import inherited_rules
+from node.texts import Text, Wording
 from node.views.lobby import JoinRequestView
 from node.views.next_game import OfferView
 from node.views.table import PlayerView, TableView
@@ -125,6 +126,12 @@ def decide_result(result: ResultView, *, counts: bool) -> Press:
     return Press(f"{verb}-result", f"{verb.capitalize()} a result", request, decides)
 
 
+def says_stacks_are_kept(terms: Sequence[Wording]) -> bool:
+    """Return True if the terms on a screen say that the next game keeps the stacks."""
+    codes = "next_same_stacks", "next_same_stacks_and_rules", "terms_stacks_kept"
+    return any(Text(code) in terms for code in codes)
+
+
 def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Press:
     """Return the button that agrees to a next table, and leaves out the computers `without`."""
     game = view.next_game
@@ -144,7 +151,8 @@ def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Pres
     label += f" without {', '.join(without)}" if without else ""
     warnings = {"move_may_lose_bets", "move_may_lose_without" if without else ""}
     warns = any(text.code in warnings for text in game.consequences)
-    click = Founding(game.computers, without, continues, game.phones, warns)
+    keeps_stacks = request.keep_stacks or says_stacks_are_kept(game.terms)
+    click = Founding(game.computers, without, continues, game.phones, warns, keeps_stacks)
     return Press(button, label, request, founds=click, variants=variants)
 
 

@@ -55,8 +55,10 @@ class GroupMessages:
             if consent.accept:
                 chain_id = decode_as(parse_envelope(consent.accept).payload, Accept).chain_id
                 self._tables.note_signature(host, self._drafts[chain_id])
+        attack = self._computers[host].founder
         for signed in presence.table:
-            self._tables.note_signature(host, signed.descriptor)
+            if not (attack and attack.forged and attack.forged.descriptor == signed.descriptor):
+                self._tables.note_signature(host, signed.descriptor)
 
     def _read_result(self, host: int, result: Result) -> None:
         if not result.evidence or not (table := self._tables.by_chain.get(result.summary.chain_id)):

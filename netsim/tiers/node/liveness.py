@@ -18,6 +18,7 @@ from netsim.tiers.node.players import Player
 from netsim.tiers.node.tables import ObservedTable
 from node.control.requests import GetStandings
 from node.errors import OperatorError
+from node.group.table_place import TablePlace
 from node.results.report import UNCOUNTED, StandingsReport
 from node.runtime.runtime import ProtocolRuntime
 from node.web.api.requests import GetReport
@@ -116,7 +117,7 @@ class Recovery:
         for players in parts.values():
             try:
                 if problem := await self._find_standings_problem(list(players)):
-                    return f"standings: {problem}"
+                    return problem
             except OperatorError as error:  # A result was replaced meanwhile.
                 return f"standings: {error}"
         return ""
@@ -160,6 +161,8 @@ class Recovery:
                 heights = await self._audit(player, report)
             except InvariantViolationError as error:
                 raise InvariantViolationError(f"standings: node {host} shows {error}") from None
+            if self._can_reopen(player, heights):
+                return f"reopened: node {host} offers to continue a match whose end it counts"
             counted = {table.game: table for table in heights}
             for table, height in required.items():
                 is_in_group = table.table.descriptor.group.hex() == report.group.id
@@ -169,14 +172,24 @@ class Recovery:
                 is_behind = len(blocks) < height and blocks == table.blocks[: len(blocks)]
                 if is_in_group and has_rolled and is_behind:
                     return (
-                        f"node {host} counts table {chosen.number} up to block "
+                        f"standings: node {host} counts table {chosen.number} up to block "
                         f"{len(blocks)}, but a node at its table has block {height} of "
                         f"table {table.number}"
                     )
             totals.append(_totals(report))
             if totals[-1] != totals[0]:
-                return f"node {hosts[0]} has {totals[0]}, but node {host} has {totals[-1]}"
+                return (
+                    f"standings: node {hosts[0]} has {totals[0]}, but node {host} has {totals[-1]}"
+                )
         return ""
+
+    def _can_reopen(self, player: Player, heights: Mapping[ObservedTable, int]) -> bool:
+        """Return True if the player can continue a match that is finished at a counted height."""
+        place, runtime = player.computer.place, player.computer.runtime
+        if not (runtime and isinstance(place, TablePlace) and place.next_game.dealers):
+            return False
+        ended = (each for each in heights if each.has_ended and heights[each] == len(each.blocks))
+        return any(each.has_podium and each.game == self._tables.of(runtime).game for each in ended)
 
     async def _audit(self, player: Player, report: StandingsReport) -> dict[ObservedTable, int]:
         """Check a node's standings against the ledgers, and return each table's counted height."""

@@ -275,7 +275,10 @@ class Player:
         party, agreement = self._party, lobby.agreement
         if lobby.address:
             self.qr_code.set((lobby.address, buttons.secret_of(lobby.link)))
-        click = Founding(agreement.computers, agreement.without, phones=agreement.phones)
+        click = Founding(
+            agreement.computers, agreement.without, phones=agreement.phones,
+            keeps_stacks=buttons.says_stacks_are_kept(lobby.terms),
+        )  # fmt: skip
         must_agree = not agreement.has_agreed or agreement.must_confirm
         if self._friends("table") and self._has_lost_patience("lobby"):  # They play elsewhere.
             return buttons.LEAVE_LOBBY

@@ -22,6 +22,7 @@ def founded_by(*names: str) -> Descriptor:
         ([Founding(["Anna", "Ben", "Cy"])], False),
         ([Founding(["Anna", "Ben"], without=["Ben"])], False),
         ([Founding(["Anna", "Ben"], continues=True)], False),
+        ([Founding(["Anna", "Ben"], keeps_stacks=True)], False),
     ],
 )
 def test_founder_needs_a_click_for_the_same_people_and_kind_of_game(
