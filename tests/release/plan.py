@@ -91,7 +91,7 @@ OTHER_SWEEPS = {
     "timed": Seeds(4, 6.0),
     "guests": Seeds(3, 4.5),
     "game-night": Seeds(20, 25.0),
-    "party-swarm": Seeds(200, 5.0),
+    "party-swarm": Seeds(200, 9.0),
     "forwarder": Seeds(20, 13.0),
     "idle": Seeds(2, 5.5),
 }
