@@ -176,7 +176,7 @@ class Recovery:
                         f"{len(blocks)}, but a node at its table has block {height} of "
                         f"table {table.number}"
                     )
-            totals.append(_totals(report))
+            totals.append(shared_totals(report))
             if totals[-1] != totals[0]:
                 return (
                     f"standings: node {hosts[0]} has {totals[0]}, but node {host} has {totals[-1]}"
@@ -225,11 +225,12 @@ def keeps_out(runtime: ProtocolRuntime, identity: bytes) -> bool:
     return membership.is_removed(slot)
 
 
-def _totals(report: StandingsReport) -> object:
+def shared_totals(report: StandingsReport) -> object:
     """Return what all must agree on. Each half keeps its own chips of a disputed match."""
     history = report.history
     wins = {row.name: row.wins for row in history.players if row.wins}
-    if any(result.no_winner == "disputed" for result in report.results):
+    counted = (result for result in report.results if result.state not in UNCOUNTED)
+    if any(result.no_winner == "disputed" for result in counted):
         return wins
     nets = {row.name: row.net for row in history.players if row.net}
     return wins, nets, history.bank, history.on_hold

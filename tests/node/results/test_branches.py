@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from netsim.tiers.node.liveness import shared_totals
 from node.replica.genesis import RULES_VERSION
 from node.replica.names import name_key
 from node.results.result_store import ResultStore, Source
@@ -210,6 +211,15 @@ def test_only_a_finished_branch_of_at_least_half_takes_a_win_away(
     shown = report_of(store).result
     assert (shown.state, shown.name) == ("played", own[-1].summary.name)
     assert (winner(store), shown.no_winner) == (name, "" if name else "disputed")
+
+
+def test_simulator_compares_the_chips_although_a_minority_has_finished_too(
+    store: ResultStore,
+) -> None:
+    attend(store, FOUR, ended(AB))
+    before = shared_totals(report_of(store))
+    receive(store, ended(table("C", FOUR)))
+    assert shared_totals(report_of(store)) == before
 
 
 @pytest.mark.parametrize(
