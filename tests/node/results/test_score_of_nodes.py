@@ -189,6 +189,7 @@ async def test_state_that_a_sole_validator_invents_costs_its_victim_nothing(
             assert {row.net for row in (*report.game.players, *report.history.players)} == {0}
             (invented,) = (result for result in report.results if result.height == 10**9)
             assert invented.state == state
+            assert "more from you than the bets" in " ".join(map(str, invented.trust))
             return invented.id
 
         await group.start("Anna", table)
@@ -223,5 +224,6 @@ async def test_state_that_a_sole_validator_invents_costs_its_victim_nothing(
         await client.call(NextGame(action="start"))
         await table_after(table, group.nodes["Carla"])
         assert (await client.view()).own.stack == BUY_IN
-        await client.call(DecideResult(await check_score("replaced"), "reject"))
+        # Anna may really have played on at the old table, so Carla is still asked.
+        await client.call(DecideResult(await check_score("waiting"), "reject"))
         await check_score("rejected")
