@@ -38,7 +38,7 @@ class OwnHistory:
         return branch.game in games or has_run(self._data_dir, branch.chain_id)
 
     def may_enter(self, branch: Branch) -> bool:
-        """Return False if a table reopens a finished match, or this node has left it for good."""
+        """Return False if a table reopens a finished match, or this node may not return to it."""
         is_over = self._results.counts_finished_match(self._runtime.table.chain_id)
         if is_over and not branch.is_finished:
             return False

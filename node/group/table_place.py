@@ -397,7 +397,7 @@ class TablePlace(Place):
 
     @property
     def _is_game_over(self) -> bool:
-        """True if the game has ended for good, or is a match that the others have finished."""
+        """True if the game has ended and cannot move, or the others have finished this match."""
         has_ended = self._membership.has_ended and not self._membership.lacks_validators
         return has_ended or self.group.results.counts_finished_match(self._chain_id)
 
