@@ -399,8 +399,8 @@ class Place(ABC):
     def knows(self, identity: bytes) -> bool:
         """Return True if the player knows the computer with this identity key.
 
-        That is a computer that the player has approved, or that was at the player's last table of
-        the group, unless the player has removed it since.
+        That is a computer that the player has approved, or that was at the last table that the
+        player shared with another computer, unless the player has removed it since.
         """
         return bool(self._known_name(identity))
 
@@ -764,8 +764,15 @@ class Place(ABC):
 
 
 def _last_members(results: ResultStore, group: bytes, *, before: bytes) -> list[Entry]:
-    """Return the members of the player's last table of a group, other than the table `before`."""
-    tables = (result.summary.chain_id for result in reversed(results.results(group)))
-    last = next(filter(None, (results.own(table) for table in tables if table != before)), None)
-    players = () if last is None else last.summary.players
-    return [Entry(p.identity, p.name, int(p.guest)) for p in players if not p.removed]
+    """Return the members of the player's last table of a group, other than the table `before`.
+
+    The computers are those of the last table that had several, so that a node that has played
+    alone in the meantime can still find the others.
+    """
+    counted = (result.summary.chain_id for result in reversed(results.results(group)))
+    own = filter(None, (results.own(table) for table in counted if table != before))
+    tables = [held.summary.players for held in own]
+    phones = [player for player in next(iter(tables), ()) if player.guest]
+    computers = ([player for player in players if not player.guest] for players in tables)
+    company = next((found for found in computers if len(found) > 1), [])
+    return [Entry(p.identity, p.name, int(p.guest)) for p in (*company, *phones) if not p.removed]

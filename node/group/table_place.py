@@ -789,7 +789,7 @@ class TablePlace(Place):
         founders = {computer.identity for computer in computers}
         dealers = [computer for computer in computers if computer.votes] or computers
         remaining = remaining_validators(membership, founders)
-        is_unsure = may_lose_bets(membership, founders) or self._runtime.replica.has_lost_records
+        is_unsure = self._may_lose_bets(founders) or self._runtime.replica.has_lost_records
         view = replace(
             view,
             dealers=tuple(sorted(computer.member.nickname for computer in dealers)),
@@ -800,8 +800,14 @@ class TablePlace(Place):
         )
         optional = tuple(sorted({*view.waiting_for, *view.disputed}))
         others = {c.identity for c in computers if c.member.nickname not in optional}
-        needed = optional if may_lose_bets(membership, others) and not membership.has_ended else ()
+        needed = optional if self._may_lose_bets(others) and not membership.has_ended else ()
         return with_consequences(view, self._stall.holders, has_left=move.has_left, needed=needed)
+
+    def _may_lose_bets(self, founders: Collection[bytes]) -> bool:
+        """A change of validators that is notarized here may already be final elsewhere."""
+        replica = self._runtime.replica
+        states = replica.final, replica.notarized
+        return any(may_lose_bets(state.membership, founders) for state in states)
 
     # The group's other tables.
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from node.control.requests import (
     GetStandings,
+    LeaveTable,
     LetBack,
     NextGame,
     RemovePlayer,
@@ -389,3 +390,23 @@ async def test_table_that_is_joined_again_is_never_voted_at_with_a_new_watermark
         floor = watermark.signing_floor((0, 0)).view
         assert floor is None or (loss == "deleted table" and floor >= voted[1] > 0)
         assert (await bob.view(lambda view: view.own.seated)).chain == chain_id.hex()
+
+
+async def test_late_arrival_still_knows_the_others_after_games_alone(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        (ann,) = await group.table("Ann")
+        bob = await group.player("Bob")
+        bob.join(await ann.link())
+        await ann.approve("Bob")
+        await together(ann, bob)
+        await bob.view(lambda view: len(view.voters) == 2)
+        old = await end_game(ann, bob)
+        identity = table_of(ann).place.group.identity
+        await ann.control.call(LeaveTable())
+        for _ in range(2):
+            await bob.view(lambda view: len(view.next_game.computers) == 1)
+            await bob.control.call(NextGame(action="new"))
+            await together(bob, after=old)
+            old = await end_game(bob)
+        assert friends(bob) == []
+        assert table_of(bob).place.knows(identity)
