@@ -44,6 +44,7 @@ from node.storage.config import DataDir
 from node.storage.files import atomic_file
 from node.system import limit_memory
 from node.time_format import format_date, format_timestamp, parse_time
+from node.views.columns import isolate_names
 
 EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
 TIME_EXAMPLES = "22:14, '2026-12-24 22:14', yesterday or -5min"
@@ -81,7 +82,7 @@ def _inconclusive_on_error(paths: Sequence[Path]) -> Iterator[None]:
 
 def _print_sanitized(text: str) -> None:
     """Print text that may come from peers, replacing terminal control characters."""
-    click.echo(printable(text))
+    click.echo(isolate_names(printable(text)))
 
 
 class _LogGroup(BrokenPipeGroup):

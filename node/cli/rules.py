@@ -51,8 +51,11 @@ def rule_rows(defaults: Record, formats: Mapping[str, OptionFormat]) -> list[Rul
         formats: The text formats of the rules that are not plain numbers, by rule name.
     """
     rows = []
-    for name, (_, unit, meaning, choices) in rule_help(type(defaults)).items():
+    for name, rule in rule_help(type(defaults)).items():
         default = format_rule_value(name, getattr(defaults, name), formats)
-        values = (f"{value}: {label.lower()}." for value, label in choices.items())
-        rows.append(RuleRow(name, default, unit, " ".join((meaning, *values))))
+        meaning = str(rule.meaning)
+        if rule.reference:
+            meaning = f"{meaning.removesuffix('.')} ({rule.reference})."
+        values = (f"{value}: {str(label).lower()}." for value, label in rule.choices.items())
+        rows.append(RuleRow(name, default, rule.unit, " ".join((meaning, *values))))
     return rows

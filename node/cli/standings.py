@@ -20,6 +20,7 @@ from node.results.standings_text import (
 )
 from node.results.stored_reports import StoredReports
 from node.storage.config import DataDir
+from node.views.columns import isolate_names
 
 
 @click.command()
@@ -78,11 +79,12 @@ def standings(
     elif as_csv:
         click.echo(standings_csv(report), nl=False)
     elif lists_devices:
-        click.echo(devices_text(report), nl=False)
+        click.echo(isolate_names(devices_text(report)), nl=False)
     elif lists_groups:
-        click.echo(groups_text(report), nl=False)
+        click.echo(isolate_names(groups_text(report)), nl=False)
     else:
-        click.echo(results_text(report) if lists_results else standings_text(report), nl=False)
+        text = results_text(report) if lists_results else standings_text(report)
+        click.echo(isolate_names(text), nl=False)
 
 
 async def _fetch_report(

@@ -35,6 +35,7 @@ from node.settings.table_rules import describe_params
 from node.storage.config import DataDir, TableDir
 from node.storage.table_file import Table, load_table, params_of, rules_of
 from node.terminal.status_text import removed_text, waiting_text
+from node.views.columns import isolate_names
 from node.views.diagnosis import diagnosis_to_dict, pause_text
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
 from node.views.wording import as_sentence, fault_tolerance_text
@@ -88,7 +89,7 @@ def status(
     report = _status_to_dict(
         table_dir, table, trio.run(query_node, data_dir.root, GetStatus()) if is_current else None
     )
-    click.echo(json.dumps(report) if as_json else _status_text(report, table))
+    click.echo(json.dumps(report) if as_json else isolate_names(_status_text(report, table)))
 
 
 def roll_to_dict(roll: SettledRoll) -> dict[str, object]:

@@ -13,6 +13,7 @@ from node.results.summary import Status
 from node.storage.config import DataDir
 from node.storage.table_file import OtherVersionError
 from node.time_format import format_date
+from node.views.columns import isolate_names
 
 ID_CHARS = 12
 """Hexadecimal digits of an id in the list. Commands accept any unique prefix."""
@@ -44,7 +45,7 @@ def tables(data_dir: DataDir, delete: str | None, as_json: bool) -> None:
     if as_json:
         click.echo(json.dumps([_game_to_dict(game) for game in games]))
     else:
-        click.echo("\n".join(_lines(games)))
+        click.echo(isolate_names("\n".join(_lines(games))))
 
 
 def _game_to_dict(game: StoredGame) -> dict[str, object]:

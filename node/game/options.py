@@ -12,6 +12,7 @@ from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_type_hints
 import msgspec
 
 from consensus.encoding import DecodeError, Record, convert_as, decode_as
+from node.texts import Text, Wording
 
 Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 Pay = Annotated[int, msgspec.Meta(ge=0, le=1_000)]
@@ -25,22 +26,24 @@ class RuleHelp(NamedTuple):
     """The description of a table rule, attached to the rule's field with `Annotated`.
 
     The app's New table form, `bitcraps rules` and the table of house rules in `docs/craps.md` are
-    generated from these.
+    generated from these. Whatever the player of a match can see is a `Text`.
 
     Attributes:
         label: The rule's name for players.
         unit: The unit of the value.
-        meaning: One or two sentences. A reference such as `(R10)` points into `docs/craps.md`.
+        meaning: One or two sentences.
         choices: The label of each value, if the rule has only a few.
+        reference: The numbered rules of `docs/craps.md` that apply, such as `R11, R24`.
     """
 
-    label: str
+    label: Wording
     unit: str
-    meaning: str
-    choices: Mapping[int, str] = {}
+    meaning: Wording
+    choices: Mapping[int, Wording] = {}
+    reference: str = ""
 
 
-NO_YES = {0: "No", 1: "Yes"}
+NO_YES = {0: Text("rule_no"), 1: Text("rule_yes")}
 
 
 AllowUnsound = Annotated[

@@ -89,7 +89,7 @@ class GameParams(Record, frozen=True):
         int,
         msgspec.Meta(ge=0, le=RAKE_BP_MAX),
         RuleHelp(
-            "Rake",
+            Text("rule_rake_bp"),
             "basis points",
             "Share of every win that the bank keeps, rounded down; 100 is 1%.",
         ),
@@ -98,7 +98,9 @@ class GameParams(Record, frozen=True):
         int,
         msgspec.Meta(ge=1, le=SESSIONS_MAX),
         RuleHelp(
-            "Sets of dice", "sets", "Maximum number of sets of dice in play at the same time."
+            Text("rule_max_sessions"),
+            "sets",
+            "Maximum number of sets of dice in play at the same time.",
         ),
     ] = 1
     """With more than one, a player who is behind can roll alone, at any speed, until they lead."""
@@ -111,7 +113,7 @@ class GameParams(Record, frozen=True):
     betting_min_ms: Annotated[
         Timer,
         RuleHelp(
-            "Time to bet",
+            Text("rule_betting_min_ms"),
             "ms",
             "Time to bet before the shooter may roll, unless everyone is ready.",
         ),
@@ -119,27 +121,29 @@ class GameParams(Record, frozen=True):
     betting_max_ms: Annotated[
         Timer,
         RuleHelp(
-            "Automatic roll after",
+            Text("rule_betting_max_ms"),
             "ms",
-            "Time after which the dice are rolled for a slow shooter (R5).",
+            "Time after which the dice are rolled for a slow shooter.",
+            reference="R5",
         ),
     ] = 30_000
     absent_ms: Annotated[
         Timer,
         RuleHelp(
-            "Idle limit",
+            Text("rule_absent_ms"),
             "ms",
-            "Idle time, while bets are up, after which a player loses the seat (R30).",
+            "Idle time, while bets are up, after which a player loses the seat.",
+            reference="R30",
         ),
     ] = 180_000
     join_rule: Annotated[
         int,
         msgspec.Meta(ge=0, le=2),
         RuleHelp(
-            "Late arrivals",
+            Text("rule_join_rule"),
             "choice",
-            "Whether a player may join after the start.",
-            {0: "No late arrivals", 1: "With approval", 2: "Any phone with the code"},
+            Text("rule_join_rule_help"),
+            {0: Text("rule_join_closed"), 1: Text("rule_join_open"), 2: Text("rule_join_code")},
         ),
     ] = JoinRule.CODE
     rules: Annotated[bytes, msgspec.Meta(max_length=RULES_BYTES_MAX)] = b""
@@ -147,40 +151,31 @@ class GameParams(Record, frozen=True):
     rebuys_max: Annotated[
         int,
         msgspec.Meta(ge=0, le=REBUYS_MAX),
-        RuleHelp("Rebuys", "rebuys", "How often each player may top up to the buy-in in one game."),
+        RuleHelp(Text("rule_rebuys_max"), "rebuys", Text("rule_rebuys_max_help")),
     ] = 3
     barred: Annotated[tuple[BarredId, ...], msgspec.Meta(max_length=BARRED_MAX)] = ()
     """The ids of the keys that may never join, because a founder of the table has banned them."""
     minutes: Annotated[
         Minutes,
-        RuleHelp(
-            "Length",
-            "minutes",
-            "Minutes of play until the last shooter, from the first bet; 0 is open-ended (R32).",
-        ),
+        RuleHelp(Text("rule_minutes"), "minutes", Text("rule_minutes_help"), reference="R32"),
     ] = 0
     kb_per_minute: Annotated[
         int,
         msgspec.Meta(ge=KB_PER_MINUTE_MIN, le=KB_PER_MINUTE_MAX),
-        RuleHelp("Data limit", "kB", "What a computer may add to the game's record in a minute."),
+        RuleHelp(
+            Text("rule_kb_per_minute"),
+            "kB",
+            "What a computer may add to the game's record in a minute.",
+        ),
     ] = KB_PER_MINUTE_MIN
     hands: Annotated[
         int,
         msgspec.Meta(ge=0, le=HANDS_MAX),
-        RuleHelp(
-            "Hands",
-            "hands",
-            "Length of a match, whose stakes rise with each hand; 0 is no match (R33).",
-        ),
+        RuleHelp(Text("rule_hands"), "hands", Text("rule_hands_help"), reference="R33"),
     ] = 0
     hall: Annotated[
         Bit,
-        RuleHelp(
-            "Hall",
-            "0 or 1",
-            "Seat more than 64 phones without asking. Bets can be slower in a large crowd.",
-            NO_YES,
-        ),
+        RuleHelp(Text("rule_hall"), "0 or 1", Text("rule_hall_help"), NO_YES),
     ] = 0
     """Whether the table starts as a hall. Its validators can also make it one (PROTOCOL 13.5)."""
 

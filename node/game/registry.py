@@ -25,7 +25,7 @@ from node.game.params import CHIPS_MAX, PLAYERS_MAX, GameParams, decode_params
 from node.game.rules import Board, GameRules
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
-from node.texts import Text, Wording
+from node.texts import Text, Wording, as_clause
 
 OnProgress: TypeAlias = Callable[[Wording], None]
 """A callback that shows the player what they are waiting for. An empty string clears the text."""
@@ -252,11 +252,8 @@ def _validate_match(params: GameParams) -> str | None:
         return rules
     if rules.name != CRAPS_NAME:
         return f"{problem} needs a shooter: play craps, or set it to 0"
-    if (stake := stake_in_hand(rules, hands)) > params.buy_in:
-        return (
-            f"the last hand's stake of {stake:,} is above the buy-in of {params.buy_in:,}: "
-            "raise the buy-in, or lower the min bet"
-        )
+    if too_high := validate_last_stake(params, rules):
+        return as_clause(too_high)
     return None
 
 
@@ -271,6 +268,14 @@ def validate_offered_params(data: bytes, on_progress: OnProgress = lambda _: Non
         return f"they cannot be decoded: {error}"
     rules = rules_of_table(params.rules)
     return rules if isinstance(rules, str) else validate_edges(params, rules, on_progress)
+
+
+def validate_last_stake(params: GameParams, rules: GameRules) -> Text | None:
+    """Return an error message if the table is a match whose last stake is above the buy-in."""
+    is_match = params.hands and rules.name == CRAPS_NAME
+    if is_match and (stake := stake_in_hand(rules, params.hands)) > params.buy_in:
+        return Text("invalid_stake", {"stake": stake, "limit": params.buy_in})
+    return None
 
 
 def validate_edges(params: GameParams, rules: GameRules, on_progress: OnProgress) -> str | None:

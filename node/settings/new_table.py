@@ -10,10 +10,14 @@ from collections.abc import Mapping
 from functools import cache
 
 import msgspec
+import msgspec.inspect
 
-from node.errors import OperatorError
+from node.errors import OperatorError, printable_line
+from node.game.craps.option_format import read_odds
+from node.game.craps.params import MULTIPLE_MAX, MULTIPLE_SCALE
 from node.game.options import StakeLimits, rule_help
 from node.game.params import GameParams, dice_text, encode_params
+from node.game.parsing import parse_amount
 from node.game.registry import (
     PRESETS,
     OnProgress,
@@ -24,13 +28,14 @@ from node.game.registry import (
     stake_in_hand,
     valid_rules,
     validate_edges,
+    validate_last_stake,
     validate_params,
 )
 from node.game.rules import GameRules
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name, with_suffix
 from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, stake_limits
-from node.settings.table_rules import format_rule_value, parse_params
+from node.settings.table_rules import VALUE_CHARS_MAX, format_rule_value, parse_params
 from node.texts import Text, Wording
 
 TABLE_SUFFIX = "'s table"
@@ -47,7 +52,6 @@ The timers follow from the chosen pace. The form leaves out the rules that few p
 """
 _MATCH_RULES_SHOWN = ("hands", "rebuys_max", "join_rule", "hall", "field_2", "field_12", "odds")
 """The rules that the form offers for a match, which sets its own stakes and has few bets."""
-_RULE_REFERENCE = re.compile(r" \(R\d+(, R\d+)*\)")
 
 
 class Pace(msgspec.Struct, frozen=True):
@@ -106,13 +110,16 @@ class RuleField(msgspec.Struct, frozen=True):
 
     `is_limit` is True if the rule limits the stake of particular bets. `default` is then "",
     because such a limit is by default derived from the table's minimum and maximum bet.
+    A problem with the rule is a `Text` whose value `rule` is `name`, or else an English string
+    that starts with `english_label`.
     """
 
     name: str
-    label: str
-    meaning: str
+    label: Wording
+    english_label: str
+    meaning: Wording
     default: str
-    choices: Mapping[int, str]
+    choices: Mapping[int, Wording]
     is_limit: bool
 
 
@@ -154,10 +161,14 @@ def _fields(game: str) -> tuple[RuleField, ...]:
             text = format_rule_value(name, value, formats)
             is_limit = isinstance(value, StakeLimits)
             default = "" if is_limit else text
-            meaning = _RULE_REFERENCE.sub("", rule.meaning)
-            if rule.unit == "to 1":
+            meaning = rule.meaning
+            if rule.unit == "to 1" and isinstance(meaning, str):
                 meaning = f"{meaning.removesuffix('.')} (to 1)."
-            fields.append(RuleField(name, rule.label, meaning, default, rule.choices, is_limit))
+            fields.append(
+                RuleField(
+                    name, rule.label, str(rule.label), meaning, default, rule.choices, is_limit
+                )
+            )
     return tuple(fields)
 
 
@@ -224,6 +235,8 @@ def parse_form(request: TableRequest) -> tuple[str, GameParams, GameRules]:
     if preset is None or pace is None:
         unknown, known = (request.pace, PACES) if preset else (request.preset, PRESETS)
         raise OperatorError(f"{unknown[:40]!r} is not one of {', '.join(c.id for c in known)}")
+    if invalid := _validate_rules(preset.game, request.rules):
+        raise OperatorError(invalid)
     timers = {"betting_min_ms": pace.betting_min_ms, "betting_max_ms": pace.betting_max_ms}
     limits = _limit_rules(preset.game, request.min_bet, request.max_bet)
     values = {**preset.rules, **limits, **timers, **request.rules}
@@ -235,6 +248,8 @@ def parse_form(request: TableRequest) -> tuple[str, GameParams, GameRules]:
         )
     except OperatorError as error:
         raise OperatorError(_with_labels(str(error), preset.game)) from None
+    if too_high := validate_last_stake(params, rules):
+        raise OperatorError(too_high)
     if problem := validate_params(params, MEMBERS_MAX):
         raise OperatorError(_with_labels(problem, preset.game))
     return name, params, rules
@@ -251,9 +266,43 @@ def _validate_amounts(request: TableRequest) -> Text | None:
     return None
 
 
+def _validate_rules(game: str, entered: Mapping[str, str]) -> Text | None:
+    """Check the form's odds and plain numbers, so that the page can translate their problems."""
+    bounds = _bounds(game)
+    for field in _fields(game):
+        if field.choices or (text := entered.get(field.name)) is None:
+            continue
+        values = {
+            "rule": field.name,
+            "label": field.label,
+            "value": printable_line(text[:VALUE_CHARS_MAX]),
+        }
+        if field.name == "odds" and isinstance(read_odds(text), str):
+            return Text("invalid_odds", {**values, "max": MULTIPLE_MAX // MULTIPLE_SCALE})
+        if field.name in bounds:
+            (low, high), number = bounds[field.name], parse_amount(text)
+            if number is None or not low <= number <= high:
+                return Text("invalid_rule", {**values, "min": low, "max": high})
+    return None
+
+
+@cache
+def _bounds(game: str) -> Mapping[str, tuple[int, int]]:
+    """Return the least and the greatest value of each rule that is one number, by name."""
+    bounds = {}
+    for record in (GameParams, game_named(game).options):
+        for field in msgspec.structs.fields(record):
+            match msgspec.inspect.type_info(field.type):
+                case msgspec.inspect.IntType(ge=int(low), le=int(high)):
+                    bounds[field.name] = low, high
+                case _:
+                    pass
+    return bounds
+
+
 def _with_labels(problem: str, game: str) -> str:
     """Rewrite an error about `NAME=VALUE` rules with the labels that the form shows."""
-    labels = {field.name: field.label for field in _fields(game)}
+    labels = {field.name: field.english_label for field in _fields(game)}
     problem = re.sub(r"^(house rules: |options of \w+: |rule )", "", problem)
     problem = problem.replace("allow_unsound=1", f'"{labels["allow_unsound"]}" to Yes')
     return re.sub(r"^\w+(?=:| = | is | has )", lambda m: labels.get(m[0], m[0]), problem)

@@ -12,7 +12,7 @@ import msgspec
 
 from consensus.encoding import DecodeError, convert_as
 from node.errors import OperatorError
-from node.game.options import OptionFormat, StakeLimits, format_field_error, rule_help
+from node.game.options import OptionFormat, RuleHelp, StakeLimits, format_field_error, rule_help
 from node.game.params import GameParams
 from node.game.parsing import parse_amount
 from node.game.registry import (
@@ -25,6 +25,7 @@ from node.game.registry import (
 )
 from node.game.rules import GameRules
 from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, default_bank
+from node.texts import Text, Wording
 
 VALUE_CHARS_MAX = 100
 _TABLE_RULES = {name: getattr(GameParams(), name) for name in rule_help(GameParams)}
@@ -52,7 +53,7 @@ def _other_changes(old: GameParams, new: GameParams) -> list[str]:
     ]
 
 
-def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
+def rule_settings(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
     """Return a table's settings as lines for players to read, such as `Max odds: 3-4-5x`.
 
     The lines give the game, the buy-in and every rule. The bank's size is left out, because it may
@@ -61,25 +62,45 @@ def rule_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
     return (*_labeled_settings(params, rules), *_other_changes(GameParams(), params))
 
 
-def _labeled_settings(params: GameParams, rules: GameRules) -> tuple[str, ...]:
-    formats = game_named(rules.name).formats
-    settings = [f"Game: {rules.name}", f"Buy-in: {params.buy_in:,}"]
+def _labeled_settings(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
+    game = game_named(rules.name)
+    settings = [
+        _setting(Text("setting_game"), game.name),
+        _setting(Text("setting_buy_in"), params.buy_in),
+    ]
     for record in (params, rules.options):
         for name, rule in rule_help(type(record)).items():
-            value = getattr(record, name)
-            if rule.choices:
-                text = rule.choices[value]
-            elif rule.unit == "ms":
-                text = f"{value / 1_000:.10g} s"
-            elif rule.unit == "minutes":
-                text = f"{value} min" if value else "open-ended"
-            else:
-                text = format_rule_value(name, value, formats) or "none"
-            settings.append(f"{rule.label}: {text}{' to 1' if rule.unit == 'to 1' else ''}")
+            value = _shown_value(name, rule, getattr(record, name), game.formats)
+            settings.append(_setting(rule.label, value))
     return tuple(settings)
 
 
-def changed_settings(old: GameParams, new: GameParams) -> list[str]:
+def _setting(label: Wording, value: Wording | int) -> Wording:
+    """Return `label: value`, which stays English if the label does."""
+    text = Text("setting", {"label": label, "value": value})
+    return text if isinstance(label, Text) else str(text)
+
+
+def _shown_value(
+    name: str, rule: RuleHelp, value: object, formats: Mapping[str, OptionFormat]
+) -> Wording:
+    text = format_rule_value(name, value, formats)
+    match value, rule.unit:
+        case int(choice), _ if rule.choices:
+            return rule.choices[choice]
+        case int(ms), "ms":
+            return Text("setting_seconds", {"n": f"{ms / 1_000:.10g}"})
+        case 0, "minutes":
+            return Text("setting_open_ended")
+        case int(minutes), "minutes":
+            return Text("terms_minutes", {"count": minutes})
+        case _, "to 1":
+            return Text("setting_payout", {"n": text})
+        case _:
+            return text or Text("setting_none")
+
+
+def changed_settings(old: GameParams, new: GameParams) -> list[Wording]:
     """Return the settings of `new` that differ from `old`, as lines such as `Max odds: 3-4-5x`.
 
     Both must be valid. A change of the bank's size is listed too. If `new` selects a different
@@ -93,7 +114,7 @@ def changed_settings(old: GameParams, new: GameParams) -> list[str]:
     )
     return [
         *([] if is_same_game else [game]),
-        *([] if new.bank == old.bank else [f"Bank: {new.bank:,}"]),
+        *([] if new.bank == old.bank else [_setting(Text("setting_bank"), new.bank)]),
         *(setting for setting in settings if setting not in before),
         *_other_changes(old, new),
     ]

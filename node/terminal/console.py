@@ -21,6 +21,7 @@ from node.terminal.completion import Complete
 from node.terminal.execute import Answer
 from node.terminal.play import Terminal
 from node.terminal.status_text import QuitTexts
+from node.views.columns import isolate_names
 from node.views.wording import plural
 
 ReadLine: TypeAlias = Callable[[], Awaitable[str]]
@@ -127,7 +128,7 @@ async def run_terminal(
 def tell(text: str) -> None:
     """Print a notice for the player to standard error, unless it is ""."""
     if text:
-        click.echo(text, err=True)
+        click.echo(isolate_names(text), err=True)
 
 
 def print_invite(invite: str, *, qr: bool) -> None:
@@ -139,9 +140,9 @@ def print_invite(invite: str, *, qr: bool) -> None:
 
 def print_answer(answer: Answer) -> None:
     """Print the answer to a command to standard output, and its note to standard error."""
-    click.echo(answer.verbatim + answer.lines, nl=False)
+    click.echo(answer.verbatim + isolate_names(answer.lines), nl=False)
     if answer.text:
-        click.echo(answer.text)
+        click.echo(isolate_names(answer.text))
     tell(answer.note)
 
 

@@ -22,7 +22,7 @@ from node.terminal.status_text import (
     waiting_text,
 )
 from node.texts import join_names, some_names
-from node.views.columns import max_width, pad, text_width, wrap
+from node.views.columns import isolate_names, max_width, pad, text_width, wrap
 from node.views.crowd import RAIL_PLAYERS, Ranking
 from node.views.diagnosis import pause_text
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
@@ -36,6 +36,8 @@ _NBSP = "\xa0"
 """Non-breaking space, which keeps words together during wrapping and is replaced afterwards."""
 PLAYER_ROW_WIDTH = 18
 """Width of a player's row without the name, chips and bets: markers, state and spacing."""
+BETS_IN_HELP_MAX = 10
+"""`help` also explains the bets of a game that has no more kinds than this, such as sic bo."""
 BOARD_WIDTH = 12
 """Width to which each label, such as the point, is padded in the line that shows the board."""
 COMMAND_HELP = (
@@ -224,7 +226,7 @@ def wrap_lines(text: str, columns: int) -> str:
     for line in text.splitlines():
         indent = len(line) - len(line.lstrip()) + 2
         lines += wrap(line, columns, indent=indent) or [""]
-    return "\n".join(lines) + "\n"
+    return isolate_names("\n".join(lines)) + "\n"
 
 
 def _header(view: TableView, width: int) -> list[str]:
@@ -484,6 +486,8 @@ def help_text(
         bet_usage = f"place a bet: name, then amount; `help bets` lists all {len(bets)}"
         help_usage = "explain one command, or what a bet pays"
         rows = [(example, bet_usage), *others, ("help NAME", help_usage)]
+        if len(bets) <= BETS_IN_HELP_MAX:
+            rows += bets
     if not rows:
         raise OperatorError(
             f"unknown topic {topic!r}: `help` lists the commands, `help bets` the bets"

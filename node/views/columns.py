@@ -6,6 +6,7 @@ format widths and `textwrap` count characters, so they are wrong for any text th
 Each function imports wcwidth itself, so that the app starts without loading its Unicode tables.
 """
 
+import re
 from collections.abc import Iterable, Sequence
 
 BREAKABLE_CHARS_MAX = 500
@@ -13,6 +14,18 @@ BREAKABLE_CHARS_MAX = 500
 
 wcwidth takes quadratic time for that, and the text may quote a peer.
 """
+_LETTERS = "[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\U00010800-\U00010fff\U0001e800-\U0001efff]+"
+_RIGHT_TO_LEFT = re.compile(f"({_LETTERS}(?:['\".\u200c\u200d-]? ?{_LETTERS})*)\u200e?")
+"""Matches the words of a name in a right-to-left script, with the punctuation between them."""
+
+
+def isolate_names(text: str) -> str:
+    """Keep each right-to-left name from changing places with the amount or the name after it.
+
+    It gets an invisible left-to-right mark (Unicode Standard Annex 9, 2.6). Call this last, because
+    `printable` refuses the mark.
+    """
+    return _RIGHT_TO_LEFT.sub("\\1\u200e", text)
 
 
 def text_width(text: str) -> int:

@@ -20,13 +20,14 @@ def read_catalog(content: bytes) -> dict[str, str]:
 def with_fallback(translation: bytes, english: bytes) -> bytes:
     """Return a catalog with a section "fallback", which has the English for its missing messages.
 
-    An empty message is missing, and so is a plural without the form "other".
+    An empty message is missing, and so is a plural without the form "other" or "many". Polish
+    and Russian use "other" only for fractions, so translation tools leave it out.
     """
     translated = read_catalog(translation)
     fallback = {
         key: message
         for key, message in read_catalog(english).items()
-        if not translated.get(PLURAL_SUFFIX.sub("_other", key))
+        if not any(translated.get(PLURAL_SUFFIX.sub(form, key)) for form in ("_other", "_many"))
     }
     return json.dumps(json.loads(translation) | {"fallback": fallback}, ensure_ascii=False).encode()
 

@@ -11,6 +11,7 @@ from consensus.encoding import Record
 from node.game.craps.bets import CRAPLESS_POINTS, FLAT_OF, KIND_NAMES, POINTS, CrapsBet, LimitClass
 from node.game.options import NO_YES, AllowUnsound, Bit, Chips, Pay, RuleHelp, StakeLimits
 from node.game.rules import BetKey
+from node.texts import Text
 
 MULTIPLE_SCALE = 10
 """Odds multiples are stored in tenths, so 25 means 2.5 times the flat bet."""
@@ -32,12 +33,7 @@ class CrapsParams(Record, frozen=True):
 
     crapless: Annotated[
         Bit,
-        RuleHelp(
-            "Crapless",
-            "0 or 1",
-            "Only 7 wins on the come-out, and 2, 3, 11 and 12 are points.",
-            NO_YES,
-        ),
+        RuleHelp(Text("rule_crapless"), "0 or 1", Text("rule_crapless_help"), NO_YES),
     ] = 0
     bar: Annotated[
         DiceTotal,
@@ -48,24 +44,22 @@ class CrapsParams(Record, frozen=True):
             {2: "Aces", 12: "Boxcars"},
         ),
     ] = 12
-    field_2: Annotated[Pay, RuleHelp("Field 2 pays", "to 1", "Field payout on a 2.")] = 2
-    field_12: Annotated[Pay, RuleHelp("Field 12 pays", "to 1", "Field payout on a 12.")] = 2
+    field_2: Annotated[Pay, RuleHelp(Text("rule_field_2"), "to 1", Text("rule_field_2_help"))] = 2
+    field_12: Annotated[
+        Pay, RuleHelp(Text("rule_field_12"), "to 1", Text("rule_field_12_help"))
+    ] = 2
     odds: Annotated[
         tuple[Multiple, Multiple, Multiple, Multiple, Multiple],
-        RuleHelp(
-            "Max odds",
-            "times flat",
-            "Maximum odds (R18): 2.5x on every point, or 3-4-5x on 4/10, 5/9 and 6/8; a fourth "
-            "and fifth multiple are for 3/11 and 2/12.",
-        ),
+        RuleHelp(Text("rule_odds"), "times flat", Text("rule_odds_help"), reference="R18"),
     ] = (30, 40, 50, 20, 10)
     odds_round_up: Annotated[
         Bit,
         RuleHelp(
             "Round odds up",
             "0 or 1",
-            "Odds may exceed the maximum to reach a bet that pays in full (R10).",
+            "Odds may exceed the maximum to reach a bet that pays in full.",
             NO_YES,
+            reference="R10",
         ),
     ] = 0
     vig_on_win: Annotated[
@@ -83,8 +77,9 @@ class CrapsParams(Record, frozen=True):
         RuleHelp(
             "Vig rounding",
             "choice",
-            "What happens if the vig is not a whole chip (R22).",
+            "What happens if the vig is not a whole chip.",
             {VIG_EXACT: "Refuse the bet", VIG_DOWN: "Down", VIG_NEAREST: "Nearest", VIG_UP: "Up"},
+            reference="R22",
         ),
     ] = VIG_DOWN
     vig_minimum: Annotated[
@@ -104,7 +99,8 @@ class CrapsParams(Record, frozen=True):
         RuleHelp(
             "Put numbers",
             "numbers",
-            "Numbers that take put bets, which also raise a pass bet on its point (R11, R24).",
+            "Numbers that take put bets, which also raise a pass bet on its point.",
+            reference="R11, R24",
         ),
     ] = (5, 6, 8, 9)
     place_lose: Annotated[
@@ -112,8 +108,9 @@ class CrapsParams(Record, frozen=True):
         RuleHelp(
             "Place to lose",
             "0 or 1",
-            "Players may bet that a 7 rolls before a number, without a vig (R24).",
+            "Players may bet that a 7 rolls before a number, without a vig.",
             NO_YES,
+            reference="R24",
         ),
     ] = 1
     hard_off_come_out: Annotated[
@@ -121,8 +118,9 @@ class CrapsParams(Record, frozen=True):
         RuleHelp(
             "Come-out hardways",
             "0 or 1",
-            "Hardways on the come-out, unless the player calls them (R25).",
+            "Hardways on the come-out, unless the player calls them.",
             WORKING_OFF,
+            reference="R25",
         ),
     ] = 0
     lay_off_come_out: Annotated[
@@ -130,8 +128,9 @@ class CrapsParams(Record, frozen=True):
         RuleHelp(
             "Come-out lay bets",
             "0 or 1",
-            "Lay and place-to-lose bets on the come-out, unless the player calls them (R22).",
+            "Lay and place-to-lose bets on the come-out, unless the player calls them.",
             WORKING_OFF,
+            reference="R22",
         ),
     ] = 0
     big_as_place: Annotated[
@@ -158,46 +157,26 @@ class CrapsParams(Record, frozen=True):
     ] = 0
     closed: Annotated[
         tuple[Annotated[int, msgspec.Meta(ge=0, le=255)], ...],
-        RuleHelp(
-            "Bets not offered",
-            "bet names",
-            "Such as fire,hop, or the lists unusual and advanced. Clear it to offer every bet.",
-        ),
+        RuleHelp(Text("rule_closed"), "bet names", Text("rule_closed_help")),
     ] = ()
     line: Annotated[
         StakeLimits,
-        RuleHelp(
-            "Line bet limits",
-            "chips",
-            "Min-max bet on pass, don't pass, come, don't come and put (R10).",
-        ),
+        RuleHelp(Text("rule_line"), "chips", Text("rule_line_help"), reference="R10"),
     ] = StakeLimits(1, 2_000)
     number: Annotated[
         StakeLimits,
-        RuleHelp(
-            "Number bet limits",
-            "chips",
-            "Min-max bet on place, place to lose, buy, lay, big 6/8, Yes and No.",
-        ),
+        RuleHelp(Text("rule_number"), "chips", Text("rule_number_help")),
     ] = StakeLimits(1, 2_000)
     field: Annotated[
-        StakeLimits, RuleHelp("Field limits", "chips", "Min-max bet on the field.")
+        StakeLimits, RuleHelp(Text("rule_field"), "chips", Text("rule_field_help"))
     ] = StakeLimits(1, 2_000)
     center: Annotated[
         StakeLimits,
-        RuleHelp(
-            "Center bet limits",
-            "chips",
-            "Min-max bet on hardways, any seven, any craps, horn numbers, hops and Next.",
-        ),
+        RuleHelp(Text("rule_center"), "chips", Text("rule_center_help")),
     ] = StakeLimits(1, 1_000)
     feature: Annotated[
         StakeLimits,
-        RuleHelp(
-            "Bonus bet limits",
-            "chips",
-            "Min-max bet on feature bets, such as Fire, Small, Tall and All (R28).",
-        ),
+        RuleHelp(Text("rule_feature"), "chips", Text("rule_feature_help"), reference="R28"),
     ] = StakeLimits(1, 100)
     prize_max: Annotated[
         Chips, RuleHelp("Top bonus prize", "chips", "Maximum win of one feature bet.")

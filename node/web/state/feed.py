@@ -105,6 +105,7 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
         founding_keys: The name and first consensus key, in hexadecimal, of this table's founders
             and other computers. A page trusts no others as the founders of a fallback's table.
         terms: The table's rules as `Label: value`. A page compares them with the last game's.
+        term_texts: The message for each of `terms` that a page can translate.
         view: The table from the viewer's seat. In a crowd, it lists only some players, and only
             the viewer's payouts. A list by slot that has gaps is sent as an object.
         totals: The sums over all players.
@@ -145,6 +146,7 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
     service: ServiceStatus = "playing"
     founding_keys: tuple[tuple[str, str], ...] = ()
     terms: tuple[str, ...] = ()
+    term_texts: dict[str, Text] = {}
     view: TableView
     totals: Totals = msgspec.field(default_factory=Totals)
     rank: int = 0
@@ -443,9 +445,12 @@ class Viewer(msgspec.Struct):
 
 
 @lru_cache(maxsize=2)
-def _terms(encoded_params: bytes, rules: GameRules, *, is_hall: bool) -> tuple[str, ...]:
+def _terms(
+    encoded_params: bytes, rules: GameRules, *, is_hall: bool
+) -> tuple[tuple[str, ...], dict[str, Text]]:
     # A hall that a motion has opened is a rule of the next table, and must not look new there.
-    return rule_settings(replace(decode_params(encoded_params), hall=int(is_hall)), rules)
+    terms = rule_settings(replace(decode_params(encoded_params), hall=int(is_hall)), rules)
+    return tuple(map(str, terms)), {str(term): term for term in terms if isinstance(term, Text)}
 
 
 class TableFeed:
@@ -652,6 +657,7 @@ class TableFeed:
         guests = runtime.replica.final.membership.guest_count
         if self.public_url:
             view = replace(view, guest_servers=())
+        terms, term_texts = _terms(descriptor.params, table.rules, is_hall=view.hall)
         return replace(
             game_page_state(table.rules, view),
             host=""
@@ -661,7 +667,8 @@ class TableFeed:
             group=descriptor.group.hex(),
             service=service_status(table),
             founding_keys=founding_keys(table),
-            terms=_terms(descriptor.params, table.rules, is_hall=view.hall),
+            terms=terms,
+            term_texts=term_texts,
             guest_address=self.shown_address,
             full=guests >= GUESTS_MAX,
             party_is_full=guests >= PARTY_GUESTS_MAX and not view.hall,

@@ -24,7 +24,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 
 UNCHECKED = {
     "It is wording, of which the ledger has none.": {
-        "PageState": "terms node_error",
+        "PageState": "terms term_texts node_error",
         "TableView": "dice_text shooter_requirement",
         "PlayerView": "offence",
         "BettingArea": "group pays rule",

@@ -84,7 +84,7 @@ def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App
     expect_alert(home, "Buy-in must be a whole number")
     home.get_by_label("Buy-in").fill("2,500")
     press(home, "Create table")
-    expect_alert(home, "Max odds: 'lots' is not an odds multiple")
+    expect_alert(home, "Max odds must be a multiple such as 2x")
     assert_accessible(home)
 
     odds.fill("5x")

@@ -22,7 +22,8 @@ def test_every_house_rule_has_a_unit_and_a_meaning(game: str) -> None:
     kind = game_named(game).options
     assert tuple(rule_help(kind)) == kind.__struct_fields__
     assert all(
-        rule.label and rule.unit and rule.meaning.endswith(".") for rule in rule_help(kind).values()
+        rule.label and rule.unit and str(rule.meaning).endswith(".")
+        for rule in rule_help(kind).values()
     )
 
 

@@ -15,7 +15,8 @@ from node.settings.new_table import (
     table_settings,
     table_summary,
 )
-from node.settings.table_rules import describe_params, parse_params, rule_settings
+from node.settings.table_rules import changed_settings, describe_params, parse_params, rule_settings
+from node.texts import Text
 from tests.english import english
 
 SKIP_EDGES = {"allow_unsound": "1"}
@@ -60,7 +61,7 @@ def test_limits_and_pace_become_rules_and_other_rules_override_them() -> None:
     rules = SKIP_EDGES | {"field": "1-20", "vig_on_win": "1"}
     request = TableRequest("Anna", min_bet=10, max_bet=300, pace="fast", rules=rules)
     assert table_settings(request)[0] == "Anna's table"
-    assert set(rule_settings(*table_of(request))) >= {
+    assert set(map(str, rule_settings(*table_of(request)))) >= {
         "Line bet limits: 10-300",
         "Field limits: 1-20",
         "Center bet limits: 1-300",
@@ -79,7 +80,7 @@ def test_defaults_shown_in_the_form_change_nothing(preset: str) -> None:
     assert table_settings(TableRequest("Anna", preset=preset, rules=shown | SKIP_EDGES)) == (
         table_settings(TableRequest("Anna", preset=preset, rules=SKIP_EDGES))
     )
-    assert not any("(R" in rule.meaning for rule in form.rules[preset])
+    assert not any("(R" in str(rule.meaning) for rule in form.rules[preset])
 
 
 @pytest.mark.parametrize(
@@ -92,14 +93,27 @@ def test_defaults_shown_in_the_form_change_nothing(preset: str) -> None:
         ({"preset": "poker"}, "'poker' is not one of match, casino"),
         ({"rules": {"minutes": "5"}}, "^Hands is 5, but a match cannot also last 5 minutes"),
         ({"pace": "slow"}, "'slow' is not one of relaxed"),
-        ({"rules": {"odds": "lots"}}, "^Max odds: 'lots' is not"),
-        ({"rules": {"field_2": "5000"}}, "^Field 2 pays = 5000: the maximum is 1000"),
+        ({"rules": {"odds": "lots"}}, "^Max odds must be a multiple .* not “lots”"),
+        ({"rules": {"hands": "x"}}, "^Hands must be a whole number from 0 to 10, not “x”"),
+        ({"buy_in": 99}, "^the last hand's stake of 100 is above the buy-in of 99"),
+        ({"rules": {"field_2": "5000"}}, "^Field 2 pays must be a whole number from 0 to 1,000"),
         ({"rules": {"field_2": "9"}}, 'set "Unusual house edges" to Yes'),
     ],
 )
 def test_invalid_value_is_refused_with_its_label(values: dict[str, Any], message: str) -> None:
     with pytest.raises(OperatorError, match=message):
         table_settings(TableRequest("Anna", **values))
+
+
+def test_rules_of_a_match_can_be_translated() -> None:
+    texts = [
+        text
+        for rule in table_form().rules["match"]
+        for text in (rule.label, rule.meaning, *rule.choices.values())
+    ]
+    next_game = TableRequest("Anna", preset="casino", buy_in=500, min_bet=2, pace="fast")
+    texts += changed_settings(table_of(TableRequest("Anna"))[0], table_of(next_game)[0])
+    assert [text for text in texts if not isinstance(text, Text)] == []
 
 
 def test_lobbies_name_the_rule_that_allows_several_sets_of_dice() -> None:

@@ -30,7 +30,7 @@ def test_proposal_lists_only_the_changes_in_the_words_of_the_new_table_form(
     changes: list[str], settings: list[str]
 ) -> None:
     old = parse_params("craps", ["rake_bp=5", "crapless=1"])[0]
-    assert changed_settings(old, change_params(old, changes)) == settings
+    assert list(map(str, changed_settings(old, change_params(old, changes)))) == settings
 
 
 def test_changed_rules_keep_the_others_and_another_game_drops_the_house_rules() -> None:
@@ -83,6 +83,6 @@ def test_no_parameter_changes_unseen(name: str) -> None:
 
 def test_every_house_rule_has_a_label_of_its_own() -> None:
     for options in (game.options for game in GAMES.values()):
-        labels = {rule.label for rule in rule_help(options).values()}
-        labels -= {rule.label for rule in rule_help(GameParams).values()}
+        labels = {str(rule.label) for rule in rule_help(options).values()}
+        labels -= {str(rule.label) for rule in rule_help(GameParams).values()}
         assert len(labels) == len(options.__struct_fields__)

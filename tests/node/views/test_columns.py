@@ -10,7 +10,7 @@ from node.analysis.timeline import TimelineEvent, format_event
 from node.results.result_store import ResultStore, Source
 from node.results.standings_text import standings_text
 from node.terminal.table_text import render_table, wrap_lines
-from node.views.columns import BREAKABLE_CHARS_MAX, align_columns, wrap
+from node.views.columns import BREAKABLE_CHARS_MAX, align_columns, isolate_names, wrap
 from tests.node.results.summaries import key_of, report_of, result_of
 from tests.node.view_fixtures import TABLE
 
@@ -60,3 +60,10 @@ def test_wide_word_is_broken_unless_that_would_take_long() -> None:
     assert wrap("山" * 5, 5) == ["山山", "山山", "山"]
     word = "山" * BREAKABLE_CHARS_MAX
     assert wrap(f"a {word} b", 40) == ["a", word, "b"]
+
+
+@pytest.mark.parametrize("marked", ["NN|  1,000", "NN N'N|, NN| and Ann", "NN|  NN|", "Ann 5"])
+@pytest.mark.parametrize("letter", ["\u05d3", "\u0646"], ids=["Hebrew", "Arabic"])
+def test_right_to_left_name_ends_with_one_mark(marked: str, letter: str) -> None:
+    marked = marked.replace("N", letter).replace("|", "\u200e")
+    assert isolate_names(marked.replace("\u200e", "")) == isolate_names(marked) == marked

@@ -8,10 +8,12 @@ import json
 import re
 import runpy
 from collections.abc import Iterator, Mapping
+from functools import cache
 from pathlib import Path
 from typing import TypeAlias
 
 import pytest
+from babel import Locale
 
 import node
 from node.web.catalogs import PLURAL_SUFFIX, with_fallback
@@ -33,19 +35,36 @@ def values_by_key(catalog: Catalog) -> dict[str, set[str]]:
     return values
 
 
-def translation_problems(english: Catalog, translation: Catalog) -> Iterator[str]:
+@cache
+def counts_by_form(tag: str) -> Mapping[str, list[int]]:
+    """Return each plural form of a language (CLDR), with the counts below 1,000 that select it.
+
+    A form without any is optional: "many" is for millions in Spanish, and "other" is for fractions
+    in Polish. Translation tools save the first one empty, and drop the second.
+    """
+    rule = Locale.parse(tag.partition("-")[0]).plural_form
+    return {form: [n for n in range(1_000) if rule(n) == form] for form in {*rule.tags, "other"}}
+
+
+def translation_problems(english: Catalog, translation: Catalog, tag: str) -> Iterator[str]:
     """Report missing and unused keys, and messages whose values or numbers differ."""
-    for key in english:
-        is_needed = not (key.startswith("english.") or key.endswith("_one"))
-        if is_needed and not translation.get(key):
-            yield f"{key} is missing"
-    for key, message in translation.items():
-        original = english.get(PLURAL_SUFFIX.sub("_other", key))
-        if original is None or key.startswith("english."):
-            yield f"{key} is unused"
+    forms = counts_by_form(tag)
+    expected: dict[str, tuple[str, list[int] | None]] = {}
+    for key, original in english.items():
+        if key.endswith("_other"):
+            base = key.removesuffix("other")
+            expected |= {base + form: (original, counts) for form, counts in forms.items()}
+        elif not PLURAL_SUFFIX.search(key):
+            expected[key] = original, None
+    expected = {key: each for key, each in expected.items() if not key.startswith("english.")}
+    yield from (f"{key} is unused" for key in translation if key not in expected)
+    for key, (original, counts) in expected.items():
+        if not (message := translation.get(key)):
+            if counts is None or counts:
+                yield f"{key} is missing"
             continue
         differing = {*PLACEHOLDER.findall(message)} ^ {*PLACEHOLDER.findall(original)}
-        if key.endswith(("_zero", "_one", "_two")):
+        if counts and max(counts) <= 2:
             differing.discard("count")  # A word may stand for the number.
         if differing or re.search("[{}]", PLACEHOLDER.sub("", message)):
             yield f"{key} has other values than in English"
@@ -101,7 +120,7 @@ def node_texts() -> Iterator[tuple[str, set[str] | None]]:
 
 @pytest.mark.parametrize("language", sorted({"de", "es", "ja", *TRANSLATIONS}))
 def test_translation_has_the_keys_and_values_of_english(language: str) -> None:
-    assert list(translation_problems(ENGLISH, TRANSLATIONS[language])) == []
+    assert list(translation_problems(ENGLISH, TRANSLATIONS[language], language)) == []
 
 
 def test_standalone_file_has_the_catalogs_and_the_bundle_but_not_its_source() -> None:
@@ -133,8 +152,30 @@ def test_node_sends_exactly_the_english_codes_with_their_values() -> None:
     ],
 )
 def test_bad_translation_is_reported(translation: Catalog, problem: str) -> None:
-    (found,) = translation_problems({"plain.bets.odds": "{{n}} before 7"}, translation)
+    (found,) = translation_problems({"plain.bets.odds": "{{n}} before 7"}, translation, "de")
     assert problem in found
+
+
+@pytest.mark.parametrize(
+    ("tag", "forms", "problems"),
+    [
+        ("es", {"one": "una", "many": "", "other": "{{count}}"}, []),
+        ("es", {"other": "{{count}}"}, ["n_one is missing"]),
+        ("pt-BR", dict.fromkeys(("one", "many", "other"), "{{count}}"), []),
+        ("pl", dict.fromkeys(("one", "few", "many"), "{{count}}"), []),
+        ("pl", dict.fromkeys(("one", "few", "many", "other"), "{{count}}"), []),
+        ("pl", dict.fromkeys(("one", "many", "other"), "{{count}}"), ["n_few is missing"]),
+        ("ja", dict.fromkeys(("one", "other"), "{{count}}"), ["n_one is unused"]),
+        ("lv", {"zero": "{{count}}", "one": "viens", "other": "{{count}}"},
+         ["n_one has other values than in English"]),  # It is also for 21.
+    ],
+)  # fmt: skip
+def test_translation_needs_the_plural_forms_of_its_language(
+    tag: str, forms: Catalog, problems: list[str]
+) -> None:
+    english = {"n_one": "a chip", "n_other": "{{count}} chips"}
+    translation = {f"n_{form}": message for form, message in forms.items()}
+    assert list(translation_problems(english, translation, tag)) == problems
 
 
 @pytest.mark.parametrize(
@@ -155,3 +196,9 @@ def test_served_catalog_gets_the_english_only_for_what_it_lacks() -> None:
     german = {"a": {"yes": "Ja", "no": ""}, "n_other": "Siege"}
     served = with_fallback(json.dumps(german).encode("utf-16"), json.dumps(english).encode())
     assert json.loads(served.decode()) == german | {"fallback": {"a.no": "No", "a.go": "Go"}}
+
+
+def test_plural_without_the_form_for_fractions_needs_no_english() -> None:
+    polish = {"n_one": "żeton", "n_few": "żetony", "n_many": "żetonów"}
+    served = with_fallback(json.dumps(polish).encode(), b'{"n_one": "chip", "n_other": "chips"}')
+    assert json.loads(served)["fallback"] == {}

@@ -7,6 +7,8 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import BrowserContext, Page, ViewportSize, expect
 
+from node.game.sicbo.params import SicboParams
+from node.game.sicbo.rules import make_rules
 from node.texts import Text
 from node.web.state.app_state import AppState
 from tests.node.web.accessibility import accessibility_problems
@@ -49,6 +51,75 @@ def test_browser_downloads_only_its_preferred_language(
     prefer(context, *preferred)
     expect_home_in(show(HOME), tag)
     assert re.findall(r"/texts/(\S+)\.\w+\.json", " ".join(urls)) == [tag]
+
+
+CHOICES = {
+    # The browser's languages, and then the catalogs other than English and German.
+    ("zh-CN zh", "zh-Hant zh-Hans"): "zh-Hans",
+    ("zh-HK", "zh-Hans zh-Hant"): "zh-Hant",
+    ("zh-TW zh de", "zh-Hans"): "de",
+    ("zh-TW de", "zh"): "de",
+    ("zh-TW zh-CN de", "zh-Hans"): "zh-Hans",
+    ("zh-TW", "zh-Hans"): "zh-Hans",
+    ("pt-PT en", "pt-BR"): "pt-BR",
+    ("pt", "pt-PT pt-BR"): "pt-BR",
+    ("es-AR", "es-MX es"): "es",
+    ("no_tag de-CH", "pt_BR"): "de",
+}
+CHOICE_JS = """async ([preferred, offered]) => {
+  const { preferredLanguage } = await import("/loader/language.js");
+  const value = preferred.split(" ");
+  Object.defineProperty(navigator, "languages", { value, configurable: true });
+  return preferredLanguage(["en", "de", ...offered.split(" ")]);
+}"""
+
+
+def test_browser_gets_the_closest_language_in_its_script(static_page: Page) -> None:
+    assert {case: static_page.evaluate(CHOICE_JS, list(case)) for case in CHOICES} == CHOICES
+
+
+ORDER_JS = """async () => {
+  const { h, patch } = await import("/ui/dom.js");
+  const { formatList } = await import("/lib/format.js");
+  const { topWins } = await import("/game/rolls.js");
+  const { t } = await import("/texts/catalog.js");
+  const [name, other] = ["\u05d3\u05df", "\u0646\u0648\u0631"];
+  const cases = {
+    sentence: [t("node.setting", { label: name, value: 25 }), "2"],
+    row: [[h("b", name), " ", h("span", 25)], "2"],
+    list: [formatList([name, other, "Ann"]), other[0]],
+    wins: [topWins({ top_wins: [{ name, chips: 25 }] }), "2"],
+  };
+  const line = document.body.appendChild(document.createElement("p"));
+  const leftOf = (letter) => {
+    const texts = document.createTreeWalker(line, NodeFilter.SHOW_TEXT);
+    while (!texts.nextNode().data.includes(letter));
+    const range = new Range();
+    range.setStart(texts.currentNode, texts.currentNode.data.indexOf(letter));
+    range.setEnd(texts.currentNode, range.startOffset + 1);
+    return range.getBoundingClientRect().left;
+  };
+  return Object.keys(cases).filter((key) => {
+    patch(line, cases[key][0]);
+    return leftOf(cases[key][1]) < leftOf(name[0]);
+  });
+}"""
+
+
+def test_right_to_left_name_stays_before_what_follows_it(show: Open) -> None:
+    assert show(HOME).evaluate(ORDER_JS) == []
+
+
+def test_sic_bo_says_what_its_bets_mean(show: Open, context: BrowserContext) -> None:
+    prefer(context, "de")
+    players = tuple(replace(player, bets=()) for player in OPENING.players[:4])
+    view = replace(OPENING, match=None, board=(), players=players, shooter=1)
+    page = show(view, make_rules(SicboParams()))
+    page.set_viewport_size(PHONE)
+    for bet in ("small", "big", "odd", "even", "any"):
+        expect(page.locator(f"#bet-{bet}")).to_contain_text(message("de", f"table.sicboBets.{bet}"))
+    expect(page.locator("#felt h2 [lang=en]")).to_have_count(0)
+    assert text_problems(page, NAMES) == []
 
 
 def test_switch_needs_no_reload_and_is_remembered(show: Open, context: BrowserContext) -> None:

@@ -2,6 +2,7 @@
 
 import { signed } from "../lib/format.js";
 import { total } from "../lib/total.js";
+import { isolate } from "../texts/catalog.js";
 
 /**
  * What a roll meant for the Pass line. It is "number" if the roll decided nothing, if the game has
@@ -95,4 +96,4 @@ export function netsOf({ payouts }) {
  * @param {Partial<RollView>} [roll]
  */
 export const topWins = (roll) =>
-  (roll?.top_wins ?? []).map(({ name, chips }) => `${name} ${signed(chips)}`);
+  (roll?.top_wins ?? []).map(({ name, chips }) => `${isolate(name)} ${signed(chips)}`);

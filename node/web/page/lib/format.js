@@ -1,6 +1,6 @@
 /** @file Formats numbers, lists and the node's texts in the page's language. */
 
-import { hasText, inEnglish, numberFormat, perLanguage, t } from "../texts/catalog.js";
+import { hasText, inEnglish, isolate, numberFormat, perLanguage, t } from "../texts/catalog.js";
 
 const ordinalRules = perLanguage((tag) => new Intl.PluralRules(tag, { type: "ordinal" }));
 /** The English texts have no comma before "and", as in British usage. @param {string} tag */
@@ -23,13 +23,13 @@ const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
  *
  * @param {(string | number)[]} items
  */
-export const formatList = (items) => andList().format(items.map(String));
+export const formatList = (items) => andList().format(items.map(String).map(isolate));
 /**
  * Join items as "a, b or c".
  *
  * @param {(string | number)[]} items
  */
-export const formatAlternatives = (items) => orList().format(items.map(String));
+export const formatAlternatives = (items) => orList().format(items.map(String).map(isolate));
 
 /** More players than this are a crowd, which the screens summarize. The node has the same limit. */
 export const LISTED_MAX = 16;

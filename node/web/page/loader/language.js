@@ -2,18 +2,55 @@
 
 const STORAGE_KEY = "language";
 
+/** @typedef {{tag: string, given: Intl.Locale, likely: Intl.Locale}} Language */
+
 /**
- * Return the offered language for a tag, dropping its last subtags if need be (RFC 4647 3.4).
+ * Parse a tag, and add its likely script and region (Unicode Technical Standard 35, 4.3).
  *
  * @param {string} tag
- * @param {string[]} offered
- * @returns {string | undefined}
+ * @returns {Language[]} Nothing if the tag is malformed.
  */
-function lookUp(tag, offered) {
-  const found = offered.find((each) => each.toLowerCase() === tag.toLowerCase());
-  if (found || !tag.includes("-")) return found;
-  return lookUp(tag.slice(0, tag.lastIndexOf("-")), offered);
+function parse(tag) {
+  try {
+    const given = new Intl.Locale(tag);
+    return [{ tag, given, likely: given.maximize() }];
+  } catch {
+    return [];
+  }
 }
+
+/** @param {Language} one @param {Language} other */
+const isSameLanguage = (one, other) => one.likely.language === other.likely.language;
+
+/**
+ * Return the best offered language in the script of `wanted`: its own region's, or a general one.
+ *
+ * @param {Language} wanted
+ * @param {Language[]} offered
+ */
+function lookUp(wanted, offered) {
+  const { script, region } = wanted.likely;
+  const readable = offered.filter(
+    (each) => isSameLanguage(each, wanted) && each.likely.script === script,
+  );
+  return (
+    readable.find(({ given }) => given.baseName === wanted.given.baseName) ??
+    readable.find(({ given }) => given.region === region) ??
+    readable.find(({ given }) => !given.region) ??
+    readable[0]
+  );
+}
+
+/**
+ * Return true for the "zh" that a browser adds after "zh-TW". It asks for no other script.
+ *
+ * @param {Language} language
+ * @param {number} index
+ * @param {Language[]} preferred
+ */
+const isImplied = (language, index, preferred) =>
+  language.given.baseName === language.given.language &&
+  preferred.slice(0, index).some((earlier) => isSameLanguage(earlier, language));
 
 function storedLanguage() {
   try {
@@ -34,10 +71,18 @@ export function storeLanguage(tag) {
 
 /**
  * Return the language that the player has chosen, or else the browser's favorite, or English.
+ * A language in another script is the last resort before English.
  *
- * @param {string[]} offered
+ * @param {string[]} tags The offered languages.
  */
-export function preferredLanguage(offered) {
-  const preferred = [storedLanguage(), ...navigator.languages];
-  return preferred.map((tag) => lookUp(tag, offered)).find(Boolean) ?? "en";
+export function preferredLanguage(tags) {
+  const offered = tags.flatMap(parse);
+  const preferred = [storedLanguage(), ...navigator.languages]
+    .flatMap(parse)
+    .filter((language, index, all) => !isImplied(language, index, all));
+  const choices = [
+    ...preferred.map((wanted) => lookUp(wanted, offered)),
+    ...preferred.map((wanted) => offered.find((each) => isSameLanguage(each, wanted))),
+  ];
+  return choices.find(Boolean)?.tag ?? "en";
 }

@@ -97,13 +97,14 @@ export function useTable(game) {
 }
 
 /**
- * Return the rules that differ from the guest's last game.
+ * Return the rules that differ from the guest's last game, for `nodeText`.
  *
  * @param {Game} game
  */
 export function changedTerms(game) {
   const previous = recall("terms"); // Not parsed, because a fallback may have sent any JSON.
-  return game.terms.filter((term) => !previous.includes(JSON.stringify(term)));
+  const changed = game.terms.filter((term) => !previous.includes(JSON.stringify(term)));
+  return changed.map((term) => game.term_texts[term] ?? term);
 }
 
 /**

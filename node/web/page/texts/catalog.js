@@ -11,6 +11,10 @@ export const ENGLISH = "en";
 /** Unicode's directional isolates. They are invisible, and no name can contain them. */
 const [ENGLISH_START, ENGLISH_END] = ["\u2066", "\u2069"];
 const ENGLISH_MARK = /[\u2066\u2069]/g;
+/** The blocks that Unicode reserves for right-to-left scripts. */
+const RIGHT_TO_LEFT =
+  /[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/u;
+const LEFT_TO_RIGHT_MARK = "\u200e";
 
 /** The BCP 47 tag of the language in use. */
 export let language = ENGLISH;
@@ -76,7 +80,9 @@ export const numberFormat = perLanguage((tag) => new Intl.NumberFormat(tag));
 function findMessage(tag, key, count) {
   const catalog = catalogs.get(language);
   const form = typeof count === "number" ? pluralRules(tag).select(count) : "other";
-  return catalog?.get(key) || catalog?.get(`${key}_${form}`) || catalog?.get(`${key}_other`);
+  // Polish and Russian use "other" only for fractions, so translation tools leave it out.
+  const suffixes = ["", `_${form}`, "_other", "_many"];
+  return suffixes.map((suffix) => catalog?.get(key + suffix)).find(Boolean);
 }
 
 /**
@@ -104,10 +110,20 @@ export function t(key, values = {}) {
   if (!message) throw new Error(`no text has the key ${key}`);
   const text = message.replace(/\{\{(\w+)\}\}/g, (_, name) => {
     const value = Reflect.get(values, name) ?? "";
-    return typeof value === "number" ? numberFormat().format(value) : String(value);
+    return typeof value === "number" ? numberFormat().format(value) : isolate(String(value));
   });
   return translated ? text : inEnglish(text);
 }
+
+/**
+ * Keep a right-to-left name from changing places with the amount or the name after it, by ending
+ * it with an invisible mark (Unicode Standard Annex 9, 2.6). Any other text is returned unchanged.
+ * `t`, `h` and `formatList` do this, so call it only where a name is joined in another way.
+ *
+ * @param {string} name
+ */
+export const isolate = (name) =>
+  RIGHT_TO_LEFT.test(name) && !name.endsWith(LEFT_TO_RIGHT_MARK) ? name + LEFT_TO_RIGHT_MARK : name;
 
 /**
  * Mark a text that stays English. The result is a string, so it can be a value in another text.

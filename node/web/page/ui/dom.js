@@ -1,6 +1,6 @@
 /** @file A small virtual DOM. Text is never parsed as markup. */
 
-import { ENGLISH, splitByLanguage } from "../texts/catalog.js";
+import { ENGLISH, isolate, splitByLanguage } from "../texts/catalog.js";
 
 /**
  * Return the element with this id. Use `?.` on the result if the page may not have one.
@@ -33,7 +33,7 @@ const flattenChildren = (children, isHtml = true) =>
   children
     .flat(9)
     .filter((child) => child != null && child !== false && child !== "")
-    .map((child) => (child instanceof VNode ? child : String(child)))
+    .map((child) => (child instanceof VNode ? child : isolate(String(child))))
     .map((child) => (isHtml && typeof child === "string" ? withLanguages(child) : child));
 
 /**

@@ -2,7 +2,7 @@
 
 import { ordinal, signed } from "../../lib/format.js";
 import { saveAs } from "../../net/api.js";
-import { t } from "../../texts/catalog.js";
+import { isolate, t } from "../../texts/catalog.js";
 import { netChips, primaryButton } from "../../ui/controls.js";
 import { openSheet } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
@@ -88,7 +88,7 @@ function paint(report, headline) {
   pen.fillStyle = light;
   pen.fillRect(0, 0, PICTURE_PX, PICTURE_PX);
   pen.textAlign = "center";
-  write(`${result.name} · ${date(result.time_ms)}`, middle, 100, 34, "--soft", 960);
+  write(`${isolate(result.name)} · ${date(result.time_ms)}`, middle, 100, 34, "--soft", 960);
   write(headline, middle, 195, 76, "--ink", 960);
   for (const { place, net, names } of stepsOf(game.players)) {
     const { x, y, metal } = STEPS[place - 1];

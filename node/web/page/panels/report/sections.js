@@ -2,7 +2,7 @@
 
 import { chips, formatList, nodeText, ordinal } from "../../lib/format.js";
 import { isOwner } from "../../lib/viewer.js";
-import { t } from "../../texts/catalog.js";
+import { isolate, t } from "../../texts/catalog.js";
 import { netChips, rowText, singleClick } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
@@ -263,7 +263,7 @@ export function gameList({ results, result: shown }, onOpen) {
   others.sort((a, b) => isWaiting(b) - isWaiting(a));
   /** @param {Api<"ResultView">} result */
   const item = (result) => {
-    const title = `${result.name} · ${result.time_ms ? date(result.time_ms) : t("results.notBegun")}`;
+    const title = `${isolate(result.name)} · ${result.time_ms ? date(result.time_ms) : t("results.notBegun")}`;
     const action = isWaiting(result) ? "results.review" : "results.view";
     // The id of a running game's result changes with each block, but that of its table does not.
     const onclick = () => onOpen(result.state === "played" ? result.chain : result.id);

@@ -4,7 +4,7 @@ import { chips, errorText, nodeText } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { nameProblem, parseAmount } from "../../lib/typed.js";
 import { request } from "../../net/api.js";
-import { ENGLISH, hasText, inEnglish, splitByLanguage, t } from "../../texts/catalog.js";
+import { ENGLISH, hasText, splitByLanguage, t } from "../../texts/catalog.js";
 import { captioned, checkedField, primaryButton, refusal } from "../../ui/controls.js";
 import { $, h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
@@ -97,10 +97,10 @@ function amountError(key) {
   return typeof problem === "object" && problem.code === `invalid_${key}` ? errorText(problem) : "";
 }
 
-/** Return the node's problem if it is about the rule with this label. @param {string} label */
-function ruleError(label) {
+/** Return the node's problem if it is about this rule. @param {Api<"RuleField">} rule */
+function ruleError({ name, english_label: label }) {
   const { problem } = newTable;
-  if (typeof problem !== "string") return "";
+  if (typeof problem !== "string") return problem.values?.rule === name ? errorText(problem) : "";
   const [subject] = problem.replace(/^the /, "").split(/:| = | is | has /);
   return subject.toLowerCase() === label.toLowerCase() ? errorText(problem) : "";
 }
@@ -315,28 +315,31 @@ function radioGroup(key, legend, options, choose) {
 }
 
 /** @param {Api<"RuleField">} rule */
-function ruleField({ name, label, meaning, choices, is_limit: isLimit }) {
+function ruleField(rule) {
+  const { name, label, meaning, choices, is_limit: isLimit } = rule;
   const id = `rule-${name}`;
   const value = ruleValue(name);
   /** @param {FieldEvent} event */
   const oninput = (event) =>
     update({ rules: { ...newTable.values.rules, [name]: event.target.value } });
-  const [notes, isRefused] = [`${id}-meaning ${id}-problem`, Boolean(ruleError(label))];
+  const [notes, isRefused] = [`${id}-meaning ${id}-problem`, Boolean(ruleError(rule))];
   const field = { id, "aria-describedby": notes, "aria-invalid": String(isRefused), oninput };
   const options = Object.entries(choices).map(([key, text]) =>
-    h("option", { value: key, selected: key === value, lang: ENGLISH }, text),
+    typeof text === "string"
+      ? h("option", { value: key, selected: key === value, lang: ENGLISH }, text)
+      : h("option", { value: key, selected: key === value }, nodeText(text)),
   );
   const placeholder = isLimit && t("newTable.followsLimits");
   const control = options.length
     ? [h("select", field, options), icon("down")]
     : h("input", { ...field, value, placeholder, autocomplete: "off" });
   const texts = [
-    h("label", { for: id }, inEnglish(label)),
-    h("small", { id: `${id}-meaning` }, inEnglish(meaning)),
+    h("label", { for: id }, nodeText(label)),
+    h("small", { id: `${id}-meaning` }, nodeText(meaning)),
   ];
   return h(
     "li",
     h("p.who", texts),
-    h("div.value", h("div.input", control), refusal(id, ruleError(label))),
+    h("div.value", h("div.input", control), refusal(id, ruleError(rule))),
   );
 }

@@ -9,7 +9,7 @@ import { outageOf } from "../../game/model.js";
 import { memberName, nodeText, refusalOf } from "../../lib/format.js";
 import { app, game, redraw } from "../../lib/store.js";
 import * as guest from "../../net/guest.js";
-import { inEnglish, t } from "../../texts/catalog.js";
+import { t } from "../../texts/catalog.js";
 import { captioned, primaryButton } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
 import {
@@ -202,9 +202,10 @@ export function renderJoining() {
     held: nodeText(joining.held),
     host: memberName(game.host),
     name: returningName(),
-    terms: inEnglish(
-      [...changed.slice(0, TERMS_SHOWN), ...(changed[TERMS_SHOWN] ? ["…"] : [])].join(", "),
-    ),
+    terms: [
+      ...changed.slice(0, TERMS_SHOWN).map(nodeText),
+      ...(changed[TERMS_SHOWN] ? ["…"] : []),
+    ].join(", "),
   };
   /** @type {[string, number][]} */
   const players = game.members

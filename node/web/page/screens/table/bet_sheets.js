@@ -17,7 +17,7 @@ import { chips as formatChips } from "../../lib/format.js";
 import { sleep } from "../../lib/sleep.js";
 import { game } from "../../lib/store.js";
 import { request } from "../../net/api.js";
-import { hasText, inEnglish, perLanguage, t } from "../../texts/catalog.js";
+import { hasText, inEnglish, isolate, perLanguage, t } from "../../texts/catalog.js";
 import { primaryButton, rowText, singleClick } from "../../ui/controls.js";
 import { closeSheet, openSheet, refreshSheet } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
@@ -116,7 +116,7 @@ function betSheet(name, offer) {
   const stake = game.displayedBets[name];
   const others = bettors()
     .filter((player) => !player.me && player.stakes[name])
-    .map((player) => `${player.name} ${formatChips(player.stakes[name])}`)
+    .map((player) => `${isolate(player.name)} ${formatChips(player.stakes[name])}`)
     .join(", ");
   const n = offer || area.min_bet;
   const add = t(stake ? "table.pressBet" : "table.placeBet", { n });

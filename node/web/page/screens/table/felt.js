@@ -91,6 +91,8 @@ function betButton(name, label, extra) {
   const stakes = stakesOn(name, oddsName === lineOddsBet(game) ? "" : oddsName);
   const kind = name === "lay" ? "odds" : name.split(" ")[0];
   const hasMyChips = Object.keys(game.displayedBets).some((bet) => areaOf(bet) === name);
+  const meaningKey = `table.sicboBets.${name}`;
+  const meaning = game.game === "sicbo" && hasText(meaningKey) && t(meaningKey);
   return control(
     `bet ${kind}${hasMyChips ? " has-chips" : ""}`,
     {
@@ -100,13 +102,14 @@ function betButton(name, label, extra) {
     },
     [
       title,
+      meaning,
       payout && t("table.pays", { payout }),
       BARRED_BETS.includes(name) && t("english.felt.bar", game),
       ...describeStakes(stakes),
       reason,
       won && signed(won),
     ],
-    h("span.name", label ?? title),
+    h("span.name", label ?? title, meaning && h("small.meaning", meaning)),
     extra,
     payout &&
       h(won && kind === "place" ? "span.pay covered" : "span.pay", payoutLabel(area, payout)),
@@ -315,7 +318,7 @@ export function moreBetGroups(heading = "h3") {
     else groups[group] = names.map((name) => betButton(name, labelInGroup(name)));
   }
   return Object.entries(groups).map(([key, buttons]) => {
-    const style = standardKeys.includes(key) ? key : "";
+    const style = standardKeys.includes(key) ? key : key === "simple" ? "explained" : "";
     return groupSection(key, buttons, heading, buttons.length % 6 ? style : `${style} six-columns`);
   });
 }
