@@ -21,7 +21,7 @@ from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Bo
 from consensus.protocol.timing import TIMER_MS_MAX, earliest
 from consensus.protocol.validators import Validators
 from consensus.simplex.engine import BuiltBlock
-from node.game.operations import CreateSession, Finish, Roll, SetPaused, Tick
+from node.game.operations import CreateSession, Finish, Roll, Tick
 from node.game.params import OPENING_STACK_MAX, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
 from node.game.session import CROWD_MS_MAX, SHORT_WINDOW_MS, GameSession, Phase
@@ -47,6 +47,7 @@ from node.replica.state import (
     BlockPosition,
     ChainContext,
     ChainState,
+    apply_to_game,
     assemble_state,
     is_validator_change_due,
     tail_state,
@@ -564,11 +565,7 @@ class _Transition:
             return Receipt(ReceiptCode.GUEST)
         if kind in MEMBER_OPERATIONS:
             return self._apply_member(player, operation)
-        if kind is SetPaused and not self.membership.may_approve(player):
-            return Receipt(ReceiptCode.PAUSE_NEEDS_VOTE)
-        if kind is SetPaused and len(self.membership.validator_slots) == 1:
-            self.game.clear_pausers()  # The limit only keeps a validator from overruling others.
-        receipt = self.game.apply(player, operation, index)
+        receipt = apply_to_game(self.game, self.membership, player, operation, index)
         if receipt.code and receipt.code == ReceiptCode.NO_DICE and self._is_validator_change_due():
             return Receipt(ReceiptCode.VALIDATORS_CHANGING)
         return receipt

@@ -24,7 +24,7 @@ from node.replica.mempool import (
     Mempool,
     sign_action,
 )
-from node.replica.state import ChainContext, ChainState
+from node.replica.state import ChainContext, ChainState, apply_to_game
 
 PREVIEWED_MAX = 16
 """Maximum number of pending operations for which new ones get a local dry run before signing.
@@ -167,7 +167,7 @@ class Outbox:
             return DONE
         tip, game = self._preview
         game.begin_block(tip.height + 1, time_ms, tip.beacon.can_close())
-        return game.apply(player, operation, 0)
+        return apply_to_game(game, tip.membership, player, operation, 0)
 
     def may_sign(self, player: int, tip: ChainState, *, is_held_up: bool) -> bool:
         """Return True if a new action can be signed because no earlier one is still in flight.

@@ -28,8 +28,9 @@ from consensus.encoding import (
 )
 from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import BlockFlag, BlockHash, BlockTimeMs
+from node.game.operations import SetPaused
 from node.game.params import GameParams
-from node.game.receipts import BlockResult, Receipt
+from node.game.receipts import BlockResult, Receipt, ReceiptCode
 from node.game.session import Phase
 from node.game.snapshot import GameLeaves
 from node.game.state import GameState
@@ -376,3 +377,15 @@ def receipt_leaves(result: BlockResult) -> list[bytes]:
     if result.voters:
         leaves.append(encode(result.voters))
     return leaves
+
+
+def apply_to_game(
+    game: GameState, membership: Membership, player: int, operation: Record, index: int
+) -> Receipt:
+    """Apply a game operation, with the rules that depend on who votes (PROTOCOL 12.4)."""
+    if type(operation) is SetPaused:
+        if not membership.may_approve(player):
+            return Receipt(ReceiptCode.PAUSE_NEEDS_VOTE)
+        if len(membership.validator_slots) == 1:
+            game.clear_pausers()  # The limit only keeps a validator from overruling others.
+    return game.apply(player, operation, index)

@@ -59,6 +59,7 @@ from node.replica.mempool import (
 )
 from node.replica.state import ChainContext, genesis_state, open_epoch
 from node.views.table import PlayerViews
+from tests.harness.craps_cluster import CrapsCluster
 from tests.node.replica.memberships import CHAIN, signed_join
 
 PLAYERS = 16
@@ -360,10 +361,8 @@ def test_admitting_a_member_is_refused_if_table_closed_sender_non_voting_or_requ
 
 @pytest.mark.parametrize(("validators", "code"), [(1, 0), (2, ReceiptCode.PAUSE_USED)])
 def test_only_a_sole_validator_can_pause_twice_before_a_roll(validators: int, code: int) -> None:
-    validator, leader = (ExecutionHarness(validators) for _ in range(2))
-    pauses = sign_action(KEYS[0], CHAIN, 0, 1, [SetPaused(1), SetPaused(0), SetPaused(1)])
-    assert validator.execute(*leader.build(pauses)) is None
-    [(_, _, receipts)] = validator.execution.final.result.actions
+    table = CrapsCluster(validators, seed=1)
+    receipts = [table.submit_and_wait(0, SetPaused(paused)) for paused in (1, 0, 1)]
     assert [receipt.code for receipt in receipts] == [0, 0, code]
 
 
