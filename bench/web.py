@@ -4,8 +4,8 @@
 and then with five guests whose pages display and verify every roll. The browser slows the whole
 computer down, so `pages_part` is corrected by the `slowdown` of the nodes that serve no page.
 
-`browser`: eight players bet on every roll at ten rolls per second. Measures the time per roll on a
-page's main thread.
+`browser`: eight players bet on every roll, at one roll per second. Measures the longest task of a
+page's main thread in CPU time, at the full table and in a match.
 
 Requires Chromium.
 """
@@ -15,7 +15,6 @@ import json
 import os
 import sys
 import tempfile
-import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
@@ -34,7 +33,7 @@ from node.control.control import NodeAccess
 from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
-from node.game.params import KB_PER_MINUTE_MAX
+from node.game.params import HANDS_MAX, KB_PER_MINUTE_MAX
 from node.game.registry import CRAPS
 from node.lifecycle.open_table import OpenTable
 from node.replica.membership import Admit
@@ -47,10 +46,11 @@ PAGES = 5
 PACE_SECONDS = 1.0
 """Delay between the bots' bets and their roll. This is still faster than human play."""
 PLAYERS = 8
-ROLLS_PER_SECOND = 10
+ROLLS_PER_SECOND = 1
 QUICK_RULES = ("betting_min_ms=1000", "betting_max_ms=2000")
 """Short timers, so that guests who only watch do not delay the game for long."""
 FAST_RULES = ("betting_min_ms=0", f"kb_per_minute={KB_PER_MINUTE_MAX}")
+MATCH_RULES = (f"hands={HANDS_MAX}", *FAST_RULES)
 BETS = tuple(
     PlaceBet(0, kind, number, 5)
     for kind, number in ((CrapsBet.FIELD, 0), (CrapsBet.ANY_SEVEN, 0), (CrapsBet.HORN, 11))
@@ -58,8 +58,9 @@ BETS = tuple(
 """The bets that each player places before each roll. Every roll resolves all of them."""
 GUEST_CHIPS = 100_000
 """The usual buy-in can be lost on `BETS` before a measurement ends."""
-TARGETS = {"pages_part": 0.25, "main_thread_ms": 16}
-"""Five pages add at most 25% to a node's CPU time, and a roll is drawn within one frame."""
+TARGETS = {"pages_part": 0.25, "casino_longest_task_ms": 50, "match_longest_task_ms": 50}
+"""Five pages add at most 25% to a node's CPU time, and no task delays a tap noticeably."""
+TRACED = ("disabled-by-default-devtools.timeline", "blink.user_timing")
 WIDE = ViewportSize(width=1280, height=800)
 """The most expensive viewport to draw, because it shows the most bets and chips."""
 
@@ -170,44 +171,40 @@ async def play_fast(node: NodeAccess, table: OpenTable, guests: list[ScriptedGue
     """Have every guest bet on every roll, at `ROLLS_PER_SECOND`, until cancelled."""
     started = trio.current_time()
     for number in range(sys.maxsize):
+        view = await node.view()
+        bets = (PlaceBet(0, CrapsBet.FIELD, 0, view.match.stake),) if view.match else BETS
         async with trio.open_nursery() as nursery:
             for guest in guests:
-                nursery.start_soon(guest.submit, table, *BETS)
-        view = await node.view()
-        line = () if view.board[0] else (PlaceBet(0, CrapsBet.PASS, 0, 5),)
+                nursery.start_soon(guest.submit, table, *bets)
+        line = () if view.board[0] or view.match else (PlaceBet(0, CrapsBet.PASS, 0, 5),)
         await node.submit((*line, Roll(0)))
         await trio.sleep_until(started + (number + 1) / ROLLS_PER_SECOND)
 
 
-def measure_main_thread(address: str, seconds: float) -> dict[str, object]:
-    """Return a page's main-thread time per roll, from Chromium's performance metrics."""
+def longest_task_ms(address: str, seconds: float) -> float:
+    """Return the most CPU time that one task of a page's main thread takes, from a trace."""
     with open_pages(address, 1) as (page,):
-        session = page.context.new_cdp_session(page)
-        session.send("Performance.enable", {"timeDomain": "threadTicks"})
-
-        def sample() -> tuple[int, dict[str, float]]:
-            rolls = page.locator("#dice .die").first.get_attribute("id")
-            assert rolls is not None
-            metrics = session.send("Performance.getMetrics")["metrics"]
-            return int(rolls.split("-")[1]), {metric["name"]: metric["value"] for metric in metrics}
-
-        first, before = sample()
-        started = time.perf_counter()
+        browser = page.context.browser
+        assert browser is not None
+        browser.start_tracing(page=page, categories=TRACED)
+        page.evaluate("performance.mark('main')")
         page.wait_for_timeout(1000 * seconds)
-        last, after = sample()
-        elapsed = time.perf_counter() - started
-    parts = {"main_thread": "TaskDuration", "script": "ScriptDuration", "layout": "LayoutDuration",
-             "style": "RecalcStyleDuration"}  # fmt: skip
-    rolls = last - first
-    return {
-        "rolls_per_s": rolls / elapsed,
-        **{f"{name}_ms": 1000 * (after[key] - before[key]) / rolls for name, key in parts.items()},
-    }
+        events = json.loads(browser.stop_tracing())["traceEvents"]
+    thread = next((each["pid"], each["tid"]) for each in events if each["name"] == "main")
+    tasks = (e for e in events if e["name"] == "RunTask" and (e["pid"], e["tid"]) == thread)
+    return float(max(task.get("tdur", 0) for task in tasks) / 1000)
 
 
 async def measure_browser(root: Path, seconds: float) -> dict[str, object]:
-    """Return the browser's cost per roll at a table of eight players."""
-    plan = DemoPlan(root=root, names=("anna",), you="anna", rolls=None, rules=FAST_RULES)
+    """Return the longest task of a page at a table of eight players, for each format."""
+    return {
+        f"{name}_longest_task_ms": await _trace_table(root / name, rules, seconds)
+        for name, rules in (("casino", FAST_RULES), ("match", MATCH_RULES))
+    }
+
+
+async def _trace_table(root: Path, rules: tuple[str, ...], seconds: float) -> float:
+    plan = DemoPlan(root=root, names=("anna",), you="anna", rolls=None, rules=rules)
     async with practice_table(plan) as host, await open_control(host.data_dir.root) as node:
         table = await host.at_table()
         guests = [ScriptedGuest(n, table.runtime.table.chain_id) for n in range(1, PLAYERS)]
@@ -218,9 +215,9 @@ async def measure_browser(root: Path, seconds: float) -> dict[str, object]:
         async with trio.open_nursery() as nursery:
             address = await Servers(host, nursery).page.link(0, "--page-port")
             nursery.start_soon(play_fast, node, table, guests)
-            results = await trio.to_thread.run_sync(measure_main_thread, address, seconds)
+            longest_ms = await trio.to_thread.run_sync(longest_task_ms, address, seconds)
             nursery.cancel_scope.cancel()
-    return results
+    return longest_ms
 
 
 BENCHMARKS = {"node": measure_node, "browser": measure_browser}

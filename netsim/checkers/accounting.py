@@ -6,7 +6,7 @@ the game's reference model and SHA-256. It then compares them with the replicas'
 """
 
 import hashlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
 from copy import copy
 from itertools import product
 from math import floor
@@ -20,6 +20,7 @@ from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, 
 from consensus.protocol.messages import Body, Header, block_hash
 from netsim.checkers import house_edge
 from netsim.checkers.blocks import MoveHeader
+from netsim.checkers.craps_reference import MatchReference
 from netsim.checkers.dice_reference import dice_from_proof, tagged_hash
 from netsim.checkers.game_reference import GameReference, Resolution
 from netsim.checkers.invariants import InvariantViolationError
@@ -31,6 +32,7 @@ from netsim.checkers.position import Position
 from netsim.checkers.rate_limit import RateLimitChecker
 from netsim.checkers.references import reference_for
 from netsim.checkers.session_model import BetModel, Key, SessionModel
+from node.game.craps.params import CrapsParams
 from node.game.options import StakeLimits
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt, ReturnedBet, RollResult
@@ -63,13 +65,13 @@ STAKE_FACTORS = (2, 4, 8, 12, 20, 30, 40, 50, 60, 80)
 def reference_in_hand(params: GameParams, hand: int) -> GameReference:
     """Return a table's reference model, which in a match has the limits of `hand` (from 1)."""
     rules = valid_rules(params.rules).options
-    if params.hands:
-        factor = STAKE_FACTORS[min(hand, params.hands) - 1]
-        for name in ("line", "number", "field", "center"):
-            least, most = astuple(getattr(rules, name))
-            limits = StakeLimits(min(factor * least, most), min(3 * factor * least, most))
-            rules = replace(rules, **{name: limits})
-    return reference_for(rules)
+    if not (params.hands and isinstance(rules, CrapsParams)):
+        return reference_for(rules)
+    factor, raised = STAKE_FACTORS[min(hand, params.hands) - 1], {}
+    for name in ("line", "number", "field", "center"):
+        least, most = astuple(getattr(rules, name))
+        raised[name] = StakeLimits(min(factor * least, most), min(3 * factor * least, most))
+    return MatchReference(replace(rules, **raised))
 
 
 class AccountingChecker:
@@ -312,19 +314,21 @@ class AccountingChecker:
                 f"window: a roll was called after {open_ms} ms of block time instead of {needed_ms}"
             )
         session.is_called, session.caller = True, caller
+        seats = session.seats.items()
+        session.eligible = {p: None for p, bets in seats if self._may_shoot(session, bets)}
         self.tally.guest_rolls += caller in self.guests
         if session.is_quick:
             session.idle, session.could_roll, session.active_ms = {}, {}, self._time_ms
             return
-        session.idle = {p: None for p in waiting if session.last_ms[p] < session.since_ms}
-        session.could_roll = {
-            player: None
-            for player, bets in session.seats.items()
-            if caller is None
-            and not self._params.hands
-            and (not session.crowd_ms or session.crowd_ms < self._params.betting_max_ms)
-            and self._game.may_shoot(session.point, bets)
-        }
+        watching = [p for p, bets in seats if bets and self._params.hands]
+        idle = (p for p in waiting if session.last_ms[p] < session.since_ms)
+        session.idle = {p: None for p in idle if p not in watching}
+        had_time = not session.crowd_ms or session.crowd_ms < self._params.betting_max_ms
+        is_missed = caller is None and had_time and not self._params.hands
+        session.could_roll = dict(session.eligible) if is_missed else {}
+
+    def _may_shoot(self, session: SessionModel, bets: Collection[Key]) -> bool:
+        return bool(self._params.hands) or self._game.may_shoot(session.point, bets)
 
     def _restart_timers(self, *, was_manual: bool) -> None:
         for session in self._sessions.values():
@@ -340,14 +344,16 @@ class AccountingChecker:
 
         Before the check, record which idle players now sit out, and whether a hand has ended.
         """
-        for player in [p for p in session.idle if p not in roll.shooter]:
+        holder = [player for player in roll.shooter if player in session.holder]
+        session.holder = tuple(p for p in roll.shooter if p in session.eligible and not seven_out)
+        for player in [p for p in session.idle if p not in holder]:
             if session.stays_ready.get(player):
                 del session.idle[player]
         if seven_out and self._last_hands and roll.session in self._last_hands:
             self._last_hands.remove(roll.session)
         session.is_in_hand = not seven_out
         session.sitting_out |= session.idle
-        session.sitting_out |= {p: None for p in roll.shooter if p in session.could_roll}
+        session.sitting_out |= {p: None for p in holder if p in session.could_roll}
         # Only players who acted in this window are certain not to be sitting out.
         acted = (player for player, ms in session.last_ms.items() if ms >= session.since_ms)
         active = [
@@ -367,8 +373,9 @@ class AccountingChecker:
             raise InvariantViolationError(
                 f"dice: {roll.shooter} rolled, but {session.shooter} was announced as the shooter"
             )
-        session.shooter, session.is_quick = roll.next_shooter, bool(point and session.point)
         is_last = self._hand == self._params.hands
+        session.shooter = roll.next_shooter
+        session.is_quick = bool(session.point and (point or not is_last))
         if point and not session.point and (is_last or sum(roll.dice) == 7):
             self._hand += 1
             self.lifecycle.must_end |= is_last
@@ -644,7 +651,7 @@ class AccountingChecker:
         session.idle.pop(player, None)
         session.could_roll.pop(player, None)
         if tag == Tag.PASS_DICE:
-            session.shooter = ()
+            session.shooter = session.holder = ()
         if tag == Tag.READY:
             session.ready[player] = None
         elif tag not in {Tag.ROLL, Tag.PASS_DICE}:
@@ -701,6 +708,8 @@ class AccountingChecker:
         session.departed[player] = None
         if player in session.shooter:
             session.shooter = ()
+        if player in session.holder:
+            session.holder = ()
         session.stays_ready[player] = False
         session.ready.pop(player, None)
 

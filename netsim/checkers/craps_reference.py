@@ -200,5 +200,32 @@ class CrapsReference(GameReference):
         return kind == PUT or (kind == PASS and bool(point)) or (kind == COME and bool(number))
 
 
+class MatchReference(CrapsReference):
+    """The reference model of one hand of a match (R33), whose limits are in its house rules."""
+
+    @override
+    def resolve_bet(
+        self, kind: int, number: int, working: int, point: int, dice: Sequence[int]
+    ) -> Resolution:
+        """Return the effect of a roll on a bet, which is always on and comes down if it wins."""
+        return super().resolve_bet(kind, number, 1, point, dice)._replace(stays=False)
+
+    @override
+    def vig(self, kind: int, number: int, stake: int) -> int:
+        """Return 0, because a match has no vig."""
+        return 0
+
+    @override
+    def _vig_base(self, kind: int, number: int, stake: int) -> int:
+        return 0
+
+    @override
+    def _is_offered(self, kind: int, number: int, point: int) -> bool:
+        if kind in {BUY, LAY}:
+            return number == point
+        has_line = kind == PASS or (kind == DONT_PASS and not self._rules.crapless)
+        return not number and (kind == FIELD or (has_line and not point))
+
+
 STANDARD_CRAPS = CrapsReference(CrapsParams())
 """The model of a table without house rules."""

@@ -52,12 +52,16 @@ class SessionModel:
     idle: dict[int, None] = field(default_factory=dict)
     """The players who did nothing while betting was open for the requested roll."""
     sitting_out: dict[int, None] = field(default_factory=dict)
+    eligible: dict[int, None] = field(default_factory=dict)
+    """The players whose bets let them shoot when the last roll was requested."""
     could_roll: dict[int, None] = field(default_factory=dict)
-    """If a timer requested the roll outside a match, the players whose bets let them shoot."""
+    """Those of them who have not acted since, if a timer requested the roll outside a match."""
+    holder: tuple[int, ...] = ()
+    """The last roll's shooter, if they were eligible and have kept the dice."""
     is_in_hand: bool = False
     """True if the last roll did not end the hand."""
     is_quick: bool = False
-    """True in a match if the last roll neither set nor decided the point that is on."""
+    """True in a match while a point is on, except for the first roll of the finale."""
     shooter: tuple[int, ...] = ()
     """The shooter that a match's last roll announced, until they leave, pass or are absent."""
     is_called: bool = False

@@ -191,10 +191,11 @@ class RandomPlayer(Behavior):
             kinds += rng.sample(list(game.numbers), min(2, len(game.numbers)))
         operations: list[AnyOperation] = []
         if self._params.hands and point:  # A match closes most kinds, so it would see few bets.
-            odds = [kind for kind, flat in game.flat_kinds.items() if (flat, 0) in seat.bets]
-            kinds.append(rng.choice([*odds, _PLACE, _FIELD]))
+            kinds.append(rng.choice([_BUY, _LAY, _FIELD]))
         for kind in kinds:
             number, limits = rng.choice(game.numbers[kind]), game.limits(kind)
+            if self._params.hands and kind in {_BUY, _LAY} and point and rng.random() < 0.9:
+                number = point
             flat = seat.bets.get(BetKey(game.flat_kinds.get(kind, 0), number))
             flat_stake = flat.stake if flat else 0
             spread = 12 * flat_stake or self._params.buy_in // BETS_PER_BUY_IN

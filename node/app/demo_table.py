@@ -25,6 +25,7 @@ from node.control.requests import ROUTES, GetInvite, GetStatus
 from node.errors import OperatorError
 from node.game.params import encode_params
 from node.game.registry import NUMBERS, PRESETS
+from node.game.session import COUNTDOWN_MS
 from node.group.seating import NewTable
 from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
 from node.replica.names import name_key, validate_name
@@ -60,10 +61,10 @@ POLL_SECONDS = 0.1
 LOG_TAIL_BYTES = 2048
 DEFAULT_NODES = 4
 YOU = "you"
-SLOW_RULES = ("betting_min_ms=3000", "betting_max_ms=600000", "absent_ms=3600000")
-"""Long timeouts for a table with a human player."""
-_MATCH = next(preset for preset in PRESETS if preset.id == "match")
-MATCH_RULES = tuple(f"{rule}={value}" for rule, value in _MATCH.rules.items())
+SLOW_RULES = (f"betting_min_ms={COUNTDOWN_MS}", "betting_max_ms=600000", "absent_ms=3600000")
+"""Long timeouts for a table with a human player, whose quick rolls are those of a real match."""
+MATCH = next(preset for preset in PRESETS if preset.id == "match")
+MATCH_RULES = tuple(f"{rule}={value}" for rule, value in MATCH.rules.items())
 PACE_SECONDS = 2.0
 """Delay between a bot's bets and its roll, so that a human player can follow the game."""
 

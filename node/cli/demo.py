@@ -10,6 +10,8 @@ import click
 
 from node.app.demo_table import (
     DEFAULT_NODES,
+    MATCH,
+    MATCH_RULES,
     NAMES,
     DemoPlan,
     DemoReport,
@@ -79,7 +81,7 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
     """Try the game against bots, or watch bots play.
 
     Every player has a node of their own on this computer. In a terminal, you take one of the seats,
-    and the table also opens in the app.
+    and the table also opens in the app. A game of craps is then a match.
 
     With --rolls or without a terminal, only bots play, and the nodes' databases are compared at the
     end. The exit code is 0 only if all nodes have the same rolls and state root and the total of
@@ -113,7 +115,8 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
                 rules=QUICK_RULES, game=game, joining=NAMES[nodes : nodes + joining],
             )  # fmt: skip
             return _run_bots_only(plan, as_json)
-        plan = practice_plan(root, HOST if guests else "", nodes, game)
+        rules = MATCH_RULES if game == MATCH.game else ()
+        plan = practice_plan(root, HOST if guests else "", nodes, game, rules)
         run_until_ended(
             partial(
                 run_app, data_dir, ask_for_passphrase(data_dir), NO_OPTIONS, demo=(plan, guests)

@@ -14,7 +14,11 @@ from consensus.encoding import DecodeError, Record, decode_as, encode
 from node.game.craps.bets import TOTALS as TOTALS
 from node.game.craps.board import POINT
 from node.game.craps.dice import SUMS as SUMS
-from node.game.craps.match import rules_in_hand as rules_in_hand, stake_in_hand as stake_in_hand
+from node.game.craps.match import (
+    MATCH_OPTIONS,
+    rules_in_hand as rules_in_hand,
+    stake_in_hand as stake_in_hand,
+)
 from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
 from node.game.craps.outlook import outlook as outlook
 from node.game.craps.params import CrapsParams
@@ -88,7 +92,7 @@ GAMES = index_games(
         load_craps,
         title=Text("terms_craps"),
         presets={
-            "match": {"hands": "5", "odds": "1x", "closed": "advanced"},
+            "match": {"hands": "5"},
             "casino": {"closed": "unusual"},
             "friendly": {"odds": "10x", "field_12": "3", "closed": "unusual"},
             "crapless": {"crapless": "1", "closed": "unusual"},
@@ -142,8 +146,16 @@ def is_point_made(board: Board, dice: Sequence[int]) -> bool:
 
 
 def side_of(bet_name: str) -> int:
-    """Return 1 for the main bet with the shooter, -1 for that against, and 0 for any other."""
-    return {"pass": 1, "dont": -1}.get(bet_name, 0)
+    """Return 1 for a match's bets with the shooter, -1 for those against, and 0 for any other."""
+    word, _, number = bet_name.partition(" ")
+    sides = {"buy": 1, "lay": -1} if number else {"pass": 1, "dont": -1}
+    return sides.get(word, 0)
+
+
+def is_in_effect(params: GameParams, option: str) -> bool:
+    """Return False if `option` is a house option that the table ignores, as a match does."""
+    is_ignored = option in CrapsParams.__struct_fields__ and option not in MATCH_OPTIONS
+    return not (params.hands and is_ignored) or option == "allow_unsound"
 
 
 def odds_terms(rules: GameRules) -> tuple[Text, ...]:
@@ -151,11 +163,6 @@ def odds_terms(rules: GameRules) -> tuple[Text, ...]:
     if not isinstance(rules.options, CrapsParams):
         return ()
     return (Text("terms_odds", {"odds": CRAPS_FORMATS["odds"].show(rules.options.odds)}),)
-
-
-def keeps_point(before: Board, after: Board) -> bool:
-    """Return True if a craps roll between these boards left the point undecided."""
-    return bool(before[POINT] and after[POINT])
 
 
 def deciding_totals(board: Board) -> tuple[int, ...]:

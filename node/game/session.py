@@ -30,7 +30,7 @@ from node.game.options import Bit
 from node.game.packed_vector import max_entry, unpack
 from node.game.params import PLAYERS_MAX, GameParams
 from node.game.receipts import ReceiptCode
-from node.game.registry import deciding_totals, keeps_point
+from node.game.registry import deciding_totals
 from node.game.rules import NO_BET, Bet, BetKey, Board, GameRules, Refusal
 from node.game.seat import Seat, parse_seat
 from node.game.seat_sets import NOBODY, SeatSet, SeatSets, ascending, first_from, without
@@ -230,7 +230,7 @@ class GameSession(msgspec.Struct, gc=False):
     is_match: bool = False
     """True at a table that plays a match. Like `rules`, it follows from the table's parameters."""
     is_quick: bool = False
-    """True if the next roll of a match is quick, because there is nothing new to decide (R33)."""
+    """True if the next roll of a match is quick, and so waits for nobody (R33)."""
     phase: Phase = Phase.OPEN
     rolls: int = 0
     """The number of settled rolls."""
@@ -316,16 +316,19 @@ class GameSession(msgspec.Struct, gc=False):
         self.since_ms = self.active_ms = context.time_ms
         self.crowd_ms = self._time_for_crowd_ms()
 
-    def take_dice(self, context: GuardContext) -> None:
-        """Give the dice to the shooter, and record whether the shooter has a qualifying bet.
+    def call_roll(self, context: GuardContext) -> None:
+        """Give the dice to the shooter, and let the players who have missed this roll sit out.
 
-        A qualifying bet is one that allows a player to roll. A shooter who has one now may keep the
-        dice even after that bet has won or lost (R4).
+        A shooter who has a qualifying bet now keeps the dice after it has won or lost (R4).
         """
-        shooter = self.shooter_seat()
+        holder, shooter = self.dice if self.held else NOBODY, self.shooter_seat()
         if shooter != NOBODY:
             self._give_dice(shooter)
             self.held = self.can_shoot(shooter)
+        if self.is_quick:
+            self.active_ms = context.time_ms  # It requires nobody to act, so nobody is absent.
+        else:
+            self._sit_out_idle(context, holder if holder == shooter else NOBODY)
 
     def set_caller(self, context: GuardContext) -> None:
         """Record which seat has requested the roll in this block."""
@@ -339,24 +342,27 @@ class GameSession(msgspec.Struct, gc=False):
         """Pass the dice from the shooter to the next seat (R5)."""
         self._give_dice(self.next_seat(self.shooter_seat()))
 
-    def sit_out_idle(self, context: GuardContext) -> None:
-        """Mark the players who did nothing in this betting window as sitting out (R5).
+    def _sit_out_idle(self, context: GuardContext, holder: int) -> None:
+        """Mark the players who did nothing in this betting window as sitting out (R5, R33).
 
-        A shooter who could have rolled, but left that to the timer, sits out too. That does not
-        apply in a match, where a rival could cause it by passing the dice at the last moment. A
-        player who has asked never to be waited for (`stays_ready`) is exempt, except as the
-        shooter. A quick roll requires no player to act, so it restarts the absence timers instead.
+        A player who `stays_ready` is exempt, and so is one who has a bet in a match.
+
+        Args:
+            context: That of the roll's call.
+            holder: The shooter if they also made the last roll, or else NOBODY. Outside a match,
+                they sit out for leaving a roll to the timer. A new shooter does not, because a
+                rival may have handed over the dice at the last moment.
         """
-        if self.is_quick:
-            self.active_ms = context.time_ms
-            return
         had_time_to_roll = not self.crowd_ms or self.crowd_ms < context.params.betting_max_ms
-        if self.held and self.caller == NOBODY and had_time_to_roll and not self.is_match:
-            self.writable_seat(self.dice).sitting_out = True
+        has_missed_roll = holder != NOBODY and self.held and self.caller == NOBODY
+        if has_missed_roll and had_time_to_roll and not self.is_match:
+            self.writable_seat(holder).sitting_out = True
         sets = self.sets
         acted = sets.last_active(self.since_ms, INT_MAX)
         idle = without(sets.active & ~sets.ready & ~acted, self.caller)
-        exempt = without(idle & sets.stays_ready, self.dice)
+        exempt = without(idle & sets.stays_ready, holder)
+        if self.is_match:
+            exempt |= idle & sets.with_bets
         for index in ascending(idle & ~exempt):
             self.writable_seat(index).sitting_out = True
         for index in ascending(exempt & sets.with_bets):
@@ -546,9 +552,11 @@ class GameSession(msgspec.Struct, gc=False):
         """Return True if a hand has begun with a bet or a roll, and has not ended."""
         return self.layout > 0 or self.board != self.rules.opening_board()
 
-    def set_board(self, board: Board) -> None:
+    def set_board(self, board: Board, *, is_last_hand: bool = False) -> None:
         """Set the board after a roll. It decides who may make the next roll, and how soon."""
-        self.is_quick = self.is_match and keeps_point(self.board, board)
+        has_point = self.is_match and bool(deciding_totals(board))
+        opens_finale = is_last_hand and not deciding_totals(self.board)
+        self.is_quick = has_point and not opens_finale
         if board != self.board:
             self.board = board
             self._sets.eligible = sum(1 << i for i in self.seat_of.values() if self.can_shoot(i))
@@ -816,12 +824,12 @@ TRANSITIONS: Transitions[Phase, SessionEvent, GuardContext, SessionEffect] = {
     (Phase.BETTING, SessionEvent.ROLL): Transition(
         Phase.CLOSING,
         (guard_is_shooter, guard_qualifying_bet, guard_min_betting_time, guard_dice_ready),
-        (GameSession.take_dice, GameSession.set_caller, GameSession.sit_out_idle),
+        (GameSession.set_caller, GameSession.call_roll),
     ),
     (Phase.BETTING, SessionEvent.WINDOW_OVER): Transition(
         Phase.CLOSING,
         (guard_window_over, guard_dice_ready),
-        (GameSession.take_dice, GameSession.sit_out_idle),
+        (GameSession.call_roll,),
     ),
     (Phase.BETTING, SessionEvent.DECLINE): Transition(
         Phase.BETTING, _PASS_GUARDS, (GameSession.move_dice,)

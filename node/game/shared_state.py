@@ -250,14 +250,21 @@ class SharedState(msgspec.Struct, eq=False):
 
     def ending_totals(self, session: GameSession) -> tuple[int, ...]:
         """Return the totals with which a session's next roll would end the match, lowest first."""
-        is_last_hand = self.clock.hands + 1 == self.params.hands
-        return deciding_totals(session.board) if is_last_hand else ()
+        return deciding_totals(session.board) if self.is_last_hand() else ()
+
+    def is_last_hand(self) -> bool:
+        """Return True during the last hand of a match."""
+        return self.clock.hands + 1 == self.params.hands
+
+    def _session_rules(self, game: int) -> GameRules:
+        """Return the rules that settle a session's bets. The hands of a match all pay alike."""
+        return rules_in_hand(self._games[game], 1) if self.params.hands else self._games[game]
 
     def _current_rules(self, session: GameSession) -> GameRules:
         """Return a session's rules with the limits that apply to a change of a bet now."""
         if not self.params.hands:
             return session.rules
-        return rules_in_hand(session.rules, self.clock.hand(self.params))
+        return rules_in_hand(self._games[session.game], self.clock.hand(self.params))
 
     def _is_clock_running(self) -> bool:
         if not self.params.minutes or self.pause.is_paused or self.clock.is_over(self.params):
@@ -410,8 +417,9 @@ class SharedState(msgspec.Struct, eq=False):
         state = cls(params, rules, [parse_account(leaf) for leaf in leaves.accounts], treasury)
         state.height, state.time_ms, state.pause, state.clock = height, time_ms, pause, clock
         state._touched_accounts = dict.fromkeys(range(len(state.accounts)))
+        played, is_match = {game: state._session_rules(game) for game in rules}, params.hands > 0
         for slot, (leaf, seats) in enumerate(leaves.sessions):
-            session = parse_session(rules, leaf, seats, is_match=params.hands > 0) if leaf else None
+            session = parse_session(played, leaf, seats, is_match=is_match) if leaf else None
             state._put_session(slot, session)
             if session is not None:
                 if max(session.seat_of, default=0) >= len(state.accounts):

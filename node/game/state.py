@@ -167,8 +167,7 @@ class GameState(SharedState):
     # Sessions and seats.
 
     def _create_session(self, player: int, operation: op.CreateSession, index: int) -> Receipt:
-        rules = self._games.get(operation.game)
-        if rules is None:
+        if operation.game not in self._games:
             return Receipt(ReceiptCode.NO_GAME, (max(operation.game, 0),))
         open_count = sum(s is not None and s.creator == player for s in self.sessions)
         if open_count >= self.params.sessions_per_player:
@@ -176,7 +175,7 @@ class GameState(SharedState):
         slot = self._free_slot()
         if slot is None:
             return Receipt(ReceiptCode.TOO_MANY_SESSIONS, (self.params.max_sessions,))
-        serial = ordinal(self.height, index)
+        serial, rules = ordinal(self.height, index), self._session_rules(operation.game)
         session = GameSession.create(rules, operation.game, serial, player, self.time_ms)
         session.is_match = self.params.hands > 0
         self._put_session(slot, session)
@@ -707,7 +706,7 @@ class GameState(SharedState):
         session.rolls = number
         next_board, ended = rules.advance(board, outcome)
         ended = ended or sum(dice) in self.ending_totals(before)
-        session.set_board(next_board)
+        session.set_board(next_board, is_last_hand=self.is_last_hand())
         session.exposure_cache = None
         returned = self._refund_uncovered_wins(slot, payment.won, before)
         for bet in returned:

@@ -24,6 +24,7 @@ from node.game.registry import (
     Preset,
     game_named,
     game_title,
+    is_in_effect,
     odds_terms,
     stake_in_hand,
     valid_rules,
@@ -50,7 +51,7 @@ _TABLE_RULES_SHOWN = ("minutes", "hands", "rebuys_max", "join_rule", "hall")
 
 The timers follow from the chosen pace. The form leaves out the rules that few players need.
 """
-_MATCH_RULES_SHOWN = ("hands", "rebuys_max", "join_rule", "hall", "field_2", "field_12", "odds")
+_MATCH_RULES_SHOWN = ("hands", "rebuys_max", "join_rule", "hall", "field_2", "field_12")
 """The rules that the form offers for a match, which sets its own stakes and has few bets."""
 
 
@@ -183,7 +184,8 @@ def request_for(params: GameParams) -> TableRequest:
     values = msgspec.structs.asdict(params) | msgspec.structs.asdict(rules.options)
     usual = {field.name: field.default for field in _fields(rules.name)}
     usual |= _limit_rules(rules.name, main.minimum, main.maximum)
-    texts = {name: format_rule_value(name, values[name], formats) for name in usual}
+    names = (name for name in usual if is_in_effect(params, name))
+    texts = {name: format_rule_value(name, values[name], formats) for name in names}
 
     def changes(preset: Preset) -> list[tuple[str, str]]:
         return sorted(texts.items() - {**usual, **preset.rules}.items())

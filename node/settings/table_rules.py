@@ -19,6 +19,7 @@ from node.game.registry import (
     NUMBERS,
     encode_choice,
     game_named,
+    is_in_effect,
     named_options,
     rules_of_table,
     valid_rules,
@@ -56,13 +57,16 @@ def _other_changes(old: GameParams, new: GameParams) -> list[str]:
 def rule_settings(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
     """Return a table's settings as lines for players to read, such as `Max odds: 3-4-5x`.
 
-    The lines give the game, the buy-in and every rule. The bank's size is left out, because it may
+    The lines give the game, the buy-in and every rule that has an effect. The bank's size is left out, because it may
     be reduced automatically when a stopped game continues at a new table.
     """
-    return (*_labeled_settings(params, rules), *_other_changes(GameParams(), params))
+    settings = _labeled_settings(params, rules, keeps_ignored=False)
+    return (*settings, *_other_changes(GameParams(), params))
 
 
-def _labeled_settings(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
+def _labeled_settings(
+    params: GameParams, rules: GameRules, *, keeps_ignored: bool = True
+) -> tuple[Wording, ...]:
     game = game_named(rules.name)
     settings = [
         _setting(Text("setting_game"), game.name),
@@ -71,7 +75,8 @@ def _labeled_settings(params: GameParams, rules: GameRules) -> tuple[Wording, ..
     for record in (params, rules.options):
         for name, rule in rule_help(type(record)).items():
             value = _shown_value(name, rule, getattr(record, name), game.formats)
-            settings.append(_setting(rule.label, value))
+            if keeps_ignored or is_in_effect(params, name):
+                settings.append(_setting(rule.label, value))
     return tuple(settings)
 
 

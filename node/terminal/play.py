@@ -199,9 +199,9 @@ class Terminal:
                     nursery.start_soon(self._report_delay, line, command)
 
     def _help(self, topic: str) -> None:
-        quit_help = self._quit_texts.help
+        rules, quit_help = self._view.current_rules(self._rules), self._quit_texts.help
         try:
-            self._show(help_text(self._rules, topic, quit_help=quit_help, width=self._width))
+            self._show(help_text(rules, topic, quit_help=quit_help, width=self._width))
         except OperatorError as error:
             self._refuse(str(error))
 

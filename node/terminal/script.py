@@ -86,7 +86,7 @@ async def run_line(node: NodeAccess, line: str) -> Answer:
         case Quit():
             raise OperatorError("there is no terminal to quit: `leave table` stops your node")
         case Help(topic):
-            return Answer(lines=help_text(rules, topic))
+            return Answer(lines=help_text(view.current_rules(rules), topic))
         case ListSessions():
             return Answer(lines=sessions_text(view))
         case Redraw():

@@ -48,13 +48,6 @@ def totals_of(view: TableView) -> Totals:
     )  # fmt: skip
 
 
-class Rival(msgspec.Struct, frozen=True):
-    """A player, whose net winnings are `lead` chips above the viewer's (below if negative)."""
-
-    name: str
-    lead: int
-
-
 class Ranking:
     """The players of a view by net winnings.
 
@@ -87,11 +80,3 @@ class Ranking:
         if slot not in self._losses:
             return 0
         return 1 + bisect_left(self._ranked, self._losses[slot], key=self._losses.__getitem__)
-
-    def rival(self, slot: int) -> Rival | None:
-        """Return the nearest player ahead, or a leader's nearest pursuer, if there is one."""
-        rank = self.rank(slot)
-        if not rank or len(self._ranked) == 1:
-            return None
-        other = self._ranked[rank - 2] if rank > 1 else next(s for s in self._ranked if s != slot)
-        return Rival(self._players[other].name, self._losses[slot] - self._losses[other])

@@ -1,20 +1,19 @@
 """Who would win a match on each total of the next roll, and in which place each player would be.
 
-After a total that ends the match, open bets count at their cash-out value (PROTOCOL 16.1). After
-any other, they count at face value, as in every rank during play. A bet that depends on the dice
-that make a total, which the standard match does not offer, counts with its worst result.
+A total that ends the match decides every bet (R33), so nothing is left to cash out.
 """
 
 from bisect import bisect_right
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain
-from typing import NamedTuple
+from typing import TypeAlias
 
 import msgspec
 
-from node.game.cash_out import settle_seat, value_after
-from node.game.registry import SUMS, TOTALS, deciding_totals
+from node.game.felt import nearest_amount
+from node.game.params import CHIPS_MAX
+from node.game.registry import TOTALS, outlook
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.views.table import BetView, PlayerView, TableView
 
@@ -23,36 +22,40 @@ BETS_CACHED = 4_096
 """More than the different bets, by kind, number and stake, that a standard last hand allows."""
 
 
-class _Gains(NamedTuple):
-    """What a bet gains over its face value on each total, and which totals settle or revalue it."""
-
-    chips: tuple[int, ...]
-    totals: tuple[int, ...]
+_Gains: TypeAlias = tuple[int, ...]
+"""What a bet wins on each total from 2 to 12. A loss is negative."""
 
 
 class Ending(msgspec.Struct, frozen=True):
     """The `winner_count` players who share first place with `net` chips if `total` ends the match.
 
     `winners` has up to three of their names. It is empty if nobody would have a rank.
+    `is_out_of_reach` is true if no change of the others' bets could give them `net` on this roll.
     """
 
     total: int
     winners: tuple[str, ...]
     winner_count: int
     net: int
+    is_out_of_reach: bool = False
 
 
 class Finale:
     """The ranking of all players after each total of the next roll."""
 
-    def __init__(self, players: Sequence[PlayerView], gains: Mapping[BetView, _Gains]) -> None:
-        """Rank `players`, given the `gains` of all their bets."""
-        seats: list[list[_Gains]] = []
+    def __init__(
+        self,
+        players: Sequence[PlayerView],
+        largest_bets: Sequence[BetView],
+        gains: Mapping[BetView, _Gains],
+    ) -> None:
+        """Rank `players`, given the `gains` of their bets and of the largest that are open."""
+        self._players, self._largest_bets, self._gains = players, largest_bets, gains
+        self._bets: list[tuple[BetView, ...]] = []
         for player in players:  # The contract bets of a restored seat stay at its earlier slot.
-            earlier = seats[player.replaces[0]] if player.replaces else []
-            seats.append([gains[bet] for bet in player.bets] + earlier)
-        self._players = players
-        rows = map(_nets, players, seats)
+            earlier = self._bets[player.replaces[0]] if player.replaces else ()
+            self._bets.append(player.bets + earlier)
+        rows = map(_nets, players, (list(map(gains.__getitem__, bets)) for bets in self._bets))
         self._nets = dict(zip(TOTALS, zip(*rows, strict=True), strict=True))  # By total and slot.
         self._ascending = {
             total: sorted(net for net in nets if net is not None)
@@ -64,7 +67,21 @@ class Finale:
         best = max(self._ascending[total], default=0)
         slots = [slot for slot, net in enumerate(self._nets[total]) if net == best]
         names = sorted(self._players[slot].name for slot in slots)
-        return Ending(total, tuple(names[:WINNERS_NAMED]), len(names), best)
+        is_safe = len(slots) == 1 and not self._can_be_caught(slots[0], best, total)
+        return Ending(total, tuple(names[:WINNERS_NAMED]), len(names), best, is_safe)
+
+    def _can_be_caught(self, winner: int, net: int, total: int) -> bool:
+        """Assume that the others have the chips for every bet, and take down every losing one."""
+
+        def won(bets: Iterable[BetView]) -> int:
+            return sum(max(0, self._gains[bet][TOTALS.index(total)]) for bet in bets)
+
+        open_kinds, reach = [bet.kind for bet in self._largest_bets], won(self._largest_bets)
+        return any(
+            player.net + won(bet for bet in bets if bet.kind not in open_kinds) + reach >= net
+            for slot, (player, bets) in enumerate(zip(self._players, self._bets, strict=True))
+            if slot != winner and not (player.removed or player.is_table)
+        )
 
     def places(self, slot: int) -> tuple[int, ...]:
         """Return a player's place after each total from 2 to 12, or 0 where they have none."""
@@ -82,11 +99,18 @@ def _latest_finale(
     bets = dict.fromkeys(chain.from_iterable(player.bets for player in players))
     if len(bets) > BETS_CACHED:
         return None  # Every tap would make the node value all of them again, which takes seconds.
-    gains = {}
-    for bet in bets:
+    largest_bets, gains = tuple(_largest_bets(rules, board)), {}
+    for bet in (*bets, *largest_bets):
         visible = rules.visible_board(board, (BetKey(bet.kind, bet.number),))
-        gains[bet] = _gains(rules, visible, rake_bp, bet, deciding_totals(board))
-    return Finale(players, gains)
+        gains[bet] = _gains(rules, visible, rake_bp, bet)
+    return Finale(players, largest_bets, gains)
+
+
+def _largest_bets(rules: GameRules, board: Board) -> Iterator[BetView]:
+    """Yield each bet that is open, at its maximum."""
+    for key in rules.bet_keys:
+        if stake := nearest_amount(rules, board, {}, key, CHIPS_MAX):
+            yield BetView(kind=key.kind, number=key.number, name="", stake=stake)
 
 
 def finale_of(rules: GameRules, view: TableView) -> Finale | None:
@@ -103,29 +127,13 @@ def _nets(player: PlayerView, gains: Sequence[_Gains]) -> tuple[int | None, ...]
     """Return a player's net winnings after each total, or None where they would have no rank."""
     if player.removed:
         return (None,) * len(TOTALS)
-    terms = [(player.net,) * len(TOTALS), *(each.chips for each in gains)]
-    nets = tuple(map(sum, zip(*terms, strict=True)))
+    nets = tuple(map(sum, zip((player.net,) * len(TOTALS), *gains, strict=True)))
     if player.is_ranked:
         return nets
-    ranked = {total for each in gains for total in each.totals}
-    return tuple(net if total in ranked else None for total, net in zip(TOTALS, nets, strict=True))
+    return tuple(net if any(each[n] for each in gains) else None for n, net in enumerate(nets))
 
 
 @lru_cache(maxsize=BETS_CACHED)
-def _gains(
-    rules: GameRules, board: Board, rake_bp: int, shown: BetView, ending_totals: tuple[int, ...]
-) -> _Gains:
-    bet = Bet(shown.stake, 0, shown.working, shown.vig)
-    bets = {BetKey(shown.kind, shown.number): bet}
-    gains: dict[int, int] = {}
-    for outcome, total in enumerate(SUMS):
-        if total in ending_totals:
-            value = value_after(rules, rake_bp, board, bets, outcome)
-        else:
-            paid, remaining = settle_seat(rules, rake_bp, board, bets, outcome)
-            value = paid + sum(each.chips for each in remaining.values())
-        gain = value - bet.chips
-        gains[total] = min(gain, gains.get(total, gain))
-    settling = {total for outcome, total in enumerate(SUMS) if rules.settle(board, bets, outcome)}
-    totals = tuple(total for total in TOTALS if gains[total] or total in settling)
-    return _Gains(tuple(gains[total] for total in TOTALS), totals)
+def _gains(rules: GameRules, board: Board, rake_bp: int, shown: BetView) -> _Gains:
+    bets = {BetKey(shown.kind, shown.number): Bet(shown.stake, 0)}
+    return tuple(net.worst for net in outlook(rules, board, bets, rake_bp).values())

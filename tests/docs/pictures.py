@@ -106,7 +106,7 @@ class Film:
 
 
 def tap(phone: Page, bet: str) -> None:
-    """Tap a card of the simple view, and wait until the table has taken the bet."""
+    """Tap a card, and wait until the table has taken the bet."""
     card = phone.locator(f"#bet-{bet}:not([aria-disabled])")
     card.wait_for()
     card.dispatch_event("click")
@@ -119,7 +119,7 @@ def roll(app: App, phones: Mapping[str, Page]) -> State:
     shooter = phones[view["players"][view["shooter"]]["name"]]
     for phone in sorted(phones.values(), key=lambda phone: phone is shooter):
         button = phone.locator(
-            "#primary", has_text=re.compile("^Roll") if phone is shooter else None
+            "button#primary", has_text=re.compile("^Roll") if phone is shooter else None
         )
         button.wait_for()
         phone.clock.run_for(TAP_GUARD_MS)
@@ -143,7 +143,8 @@ def film_match(app: App, screen: Page, phones: Mapping[str, Page]) -> Film | Non
         if not view["board"][0]:
             for name, phone in phones.items():
                 if not any(one["name"] == name and one["bets"] for one in view["players"]):
-                    tap(phone, SIDES[name])
+                    for _ in range(1 + (name == "Carla")):
+                        tap(phone, SIDES[name])
         if film.frames or view["board"][0] or shooter != "Ben":
             view = roll(app, phones)
             continue
@@ -189,7 +190,6 @@ def record_match() -> Film | None:
                 phone.get_by_text("You’re in").wait_for()
                 app.start_game()
             phone.locator("#players .me:not(.watching)").wait_for(state="attached")
-        phones["Carla"].get_by_role("radio", name="20").check()
         return film_match(app, screen, phones)
 
 

@@ -560,13 +560,7 @@ def _no_spam_delay(patcher: Patcher) -> None:
 @bug("absent-shooter", rule="dice", scenario="offline-player", seeds=4)
 def _absent_shooter(patcher: Patcher) -> None:
     """An absent player keeps getting the dice instead of being marked as sitting out."""
-    perform = GameSession.perform
-
-    def keep_idle_players(self: GameSession, transition: Any, context: Any) -> None:
-        effects = tuple(each for each in transition.effects if each is not GameSession.sit_out_idle)
-        perform(self, replace(transition, effects=effects), context)
-
-    patcher.patch(GameSession, "perform", keep_idle_players)
+    patcher.patch(GameSession, "_sit_out_idle", lambda *_: None)
 
 
 @bug("short-window", rule="window", scenario="churn", seeds=4)

@@ -7,7 +7,8 @@ from msgspec.structs import replace
 from consensus.encoding import digest
 from netsim.runner.patcher import Patcher
 from node.game import cash_out, shared_state
-from node.game.craps.match import rules_in_hand
+from node.game.craps.match import MatchRules, rules_in_hand
+from node.game.craps.rules import CrapsRules
 from node.game.game_clock import GameClock
 from node.game.operations import Rebuy
 from node.game.state import GameState
@@ -113,6 +114,12 @@ def _sole_validator(patcher: Patcher) -> None:
 def _flat_stakes(patcher: Patcher) -> None:
     """A match keeps the limits of its first hand."""
     patcher.patch(shared_state, "rules_in_hand", lambda rules, _hand: rules_in_hand(rules, 1))
+
+
+@bug("lasting-buy", rule="conservation", scenario="short-match", seeds=10)
+def _lasting_buy(patcher: Patcher) -> None:
+    """A match's bet on the target stays up after it has won."""
+    patcher.patch(MatchRules, "_settle_win", CrapsRules._settle_win)
 
 
 @bug("endless-match", rule="lifecycle", scenario="short-match", seeds=3)

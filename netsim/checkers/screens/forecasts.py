@@ -2,7 +2,6 @@
 
 from collections.abc import Sequence
 from functools import lru_cache
-from math import floor
 from typing import NamedTuple
 
 from netsim.checkers.game_reference import GameReference, Resolution
@@ -40,15 +39,6 @@ class OpenBet(NamedTuple):
         returned = won if resolution.stays else won + self.stake + self.vig
         return won - min(profit, returned) * self.rake_bp // 10_000
 
-    def closing_gain(self, dice: Sequence[int]) -> int:
-        """Return the gain from a match's last roll and from the cash-out (PROTOCOL 16.1)."""
-        resolution = self.resolve(dice)
-        if resolution.outcome not in {"stays", "moves"}:
-            return self.gain(dice)
-        number = resolution.to or self.number
-        value = self.game.fair_value(self.kind, number, 0, self.stake, self.rake_bp)
-        return floor(value) - self.stake
-
 
 @lru_cache(BETS_CACHED)
 def _gains(bet: OpenBet) -> list[int]:
@@ -63,13 +53,6 @@ def outlook(bets: tuple[OpenBet, ...]) -> list[list[int]]:
     return [[min(each), max(each)] for each in by_total]
 
 
-@lru_cache(BETS_CACHED)
 def finale_gains(bet: OpenBet) -> dict[int, int]:
-    """Return the least that a bet gains in a finale, for each total that affects it."""
-    gains = {}
-    for total, ways in _WAYS.items():
-        rolls = [_PAIRS[way] for way in ways]
-        gain = min(map(bet.closing_gain if total in {7, bet.point} else bet.gain, rolls))
-        if gain or any(bet.resolve(dice).outcome != "stays" for dice in rolls):
-            gains[total] = gain
-    return gains
+    """Return what a match's bet gains in a finale, for each total that decides it."""
+    return {n: least for n, (least, _) in zip(TOTALS, outlook((bet,)), strict=True) if least}

@@ -64,8 +64,6 @@ class PageChecker:
         expect_fields("the table", state, {"host": host, "descriptor": self._descriptor})
         expect_fields("the table", state, truth.page)
         expect_fields("the seat", state, truth.seat(me))
-        if state.get("rival") not in (rivals := truth.rivals(me)):
-            expect("the rival", state.get("rival"), rivals[0])
         self._offers(truth.position.game, truth.session.point).check(state, truth.bets.get(me, ()))
         self._check_rolls(view, truth, node)
         self._check_proofs(state)
@@ -81,9 +79,10 @@ class PageChecker:
         expect("the numbers of the last rolls", numbers, right[-truth.sizes.rolls :])
         listed = {view["me"]} if truth.is_crowd else by_slot(view["players"])
         for roll in view["recent_rolls"]:
-            _, dice, payouts = record.rolls[serial, roll["number"]]
+            _, dice, payouts, shooter = record.rolls[serial, roll["number"]]
             what = f"roll {roll['number']}"
-            expect_fields(what, roll, {"serial": serial, "dice": dice, "failure": ""})
+            fields = {"serial": serial, "dice": dice, "failure": "", "shooter": shooter}
+            expect_fields(what, roll, fields)
             visible = [each for each in payouts if each["player"] in listed]
             expect(f"the payouts of {what}", sorted(roll["payouts"], key=payout_order), visible)
             if truth.is_crowd or roll["top_wins"]:
@@ -102,7 +101,7 @@ class PageChecker:
         for roll in proof["rolls"]:
             key = roll["session"], roll["number"]
             require(key in self._record.rolls, "the proof of a roll that was not made")
-            height, dice, _ = self._record.rolls[key]
+            height, dice, *_ = self._record.rolls[key]
             encoded = self._record.ledger.roll_proofs[key].hex()
             expect_fields("a proof", roll, {"height": height, "dice": dice, "proof": encoded})
             expect("the height of a proof", proof["height"], height)

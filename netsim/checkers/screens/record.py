@@ -22,6 +22,7 @@ class SettledRoll(NamedTuple):
     height: int
     dice: list[int]
     payouts: list[Json]
+    shooter: int
 
 
 def payout_order(payout: Json) -> tuple[int, str, int]:
@@ -73,7 +74,7 @@ class TableRecord:
             if (early := self.early_dice.setdefault(key, dice)) != dice:
                 raise InvariantViolationError(f"screen: the roll {dice} was shown as {early}")
             payouts = sorted(self._payouts(roll), key=payout_order)
-            self.rolls[key] = SettledRoll(result.height, dice, payouts)
+            self.rolls[key] = SettledRoll(result.height, dice, payouts, (*roll.shooter, -1)[0])
             for bet in roll.bets:
                 self.first_decided.setdefault(bet.player, result.height)
         self.positions.append(self.ledger.position())

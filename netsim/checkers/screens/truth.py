@@ -6,14 +6,15 @@ from functools import cached_property
 from math import ceil
 
 from netsim.checkers.accounting import STAKE_FACTORS
-from netsim.checkers.craps_reference import DONT_PASS, PASS
+from netsim.checkers.craps_reference import BUY, DONT_PASS, FIELD, LAY, PASS
 from netsim.checkers.screens.compare import Json
-from netsim.checkers.screens.forecasts import TOTALS, finale_gains, outlook
+from netsim.checkers.screens.forecasts import TOTALS, OpenBet, finale_gains, outlook
 from netsim.checkers.screens.record import TableRecord
 from netsim.checkers.session_model import SessionModel
 from node.game.craps.params import CrapsParams
 
 PARTY_GUESTS = 64
+_SIDES = {PASS: 1, BUY: 1, DONT_PASS: -1, LAY: -1}
 
 
 def _place(slot: int, nets: Mapping[int, int]) -> int:
@@ -214,7 +215,7 @@ class Truth:
             for bet in player["bets"]:
                 chips[bet["name"]] += bet["stake"]
                 if self._craps:
-                    sides[slot] += bet["stake"] * {PASS: 1, DONT_PASS: -1}.get(bet["kind"], 0)
+                    sides[slot] += bet["stake"] * _SIDES.get(bet["kind"], 0)
         present = [self.players[slot] for slot in self.order]
         return {
             "players": len(present),
@@ -267,7 +268,27 @@ class Truth:
         best = max(nets.values(), default=0)
         names = sorted(self.players[n]["name"] for n, net in nets.items() if net == best)
         winners = {"winners": names[: self.sizes.names], "winner_count": len(names)}
-        return winners | {"total": total, "net": best}
+        others = (slot for slot in self.order if nets.get(slot) != best)
+        beyond = best - self._most_on_cards(total)
+        is_safe = len(names) == 1 and all(
+            self._net_with_line_bets(slot, total) < beyond for slot in others
+        )
+        return winners | {"total": total, "net": best, "is_out_of_reach": is_safe}
+
+    def _net_with_line_bets(self, slot: int, total: int) -> int:
+        line = (bet for bet in self.bets.get(slot, ()) if bet.kind in {PASS, DONT_PASS})
+        net: int = self.players[slot]["net"]
+        return net + sum(max(0, finale_gains(bet)[total]) for bet in line)
+
+    def _most_on_cards(self, total: int) -> int:
+        """Return what all bets that are still open would win on `total`, at their maximum."""
+        game, point, won = self.position.game, self.session.point, 0
+        for kind, number in (BUY, point), (LAY, point), (FIELD, 0):
+            stakes = range(game.limits(kind).maximum, 0, -1)
+            stake = next((n for n in stakes if game.is_legal(kind, number, n, point, 0)), 0)
+            bet = OpenBet(kind, number, stake, 0, 0, point, self._params.rake_bp, game)
+            won += max(0, finale_gains(bet).get(total, 0))
+        return won
 
     @cached_property
     def needs(self) -> dict[int, list[int]]:
@@ -292,11 +313,3 @@ class Truth:
                 and any(p["seated"] and not p["sits_out"] for p in others),
             }
         return self._seats[me]
-
-    def rivals(self, me: int) -> list[Json | None]:
-        """Return each right rival: the nearest players ahead of `me`, or else the next best."""
-        if me not in self.nets or len(self.nets) == 1:
-            return [None]
-        leads = {n: net - self.nets[me] for n, net in self.nets.items() if n != me}
-        lead = min((each for each in leads.values() if each > 0), default=max(leads.values()))
-        return [{"name": self.players[n]["name"], "lead": lead} for n in leads if leads[n] == lead]

@@ -6,6 +6,8 @@ from node.views.table import TableView
 
 FLAT = 10
 ODDS = 20
+MATCH_LAY = 30
+"""A lay bet that pays in whole chips on every point."""
 MARTINGALE_BET_MAX = 320
 """Largest martingale bet. The progression restarts after six losses in a row."""
 _LAY_ODDS = {4: 20, 10: 20, 5: 30, 9: 30, 6: 24, 8: 24}
@@ -21,15 +23,21 @@ def point_of(view: TableView) -> int:
 
 
 def bet_pass(view: TableView) -> tuple[Move, ...]:
-    """Bet the pass line on the come-out, then take odds."""
-    if not point_of(view):
+    """Bet the pass line on the come-out, then take odds, or in a match buy the point."""
+    if not (point := point_of(view)):
         return unless_up(view, f"pass {FLAT}")
+    if view.match:
+        return unless_up(view, f"buy {point} {ODDS}")
     return unless_up(view, f"odds {ODDS}") if is_up(view, "pass") else ()
 
 
 def bet_place(view: TableView) -> tuple[Move, ...]:
-    """Place the 6 and 8 once a point is established."""
-    return unless_up(view, "place 6 12", "place 8 12") if point_of(view) else ()
+    """Place the 6 and 8 once a point is established, or in a match buy the point."""
+    if not (point := point_of(view)):
+        return ()
+    if view.match:
+        return unless_up(view, f"buy {point} {ODDS}")
+    return unless_up(view, "place 6 12", "place 8 12")
 
 
 def bet_dont(view: TableView) -> tuple[Move, ...]:
@@ -37,6 +45,8 @@ def bet_dont(view: TableView) -> tuple[Move, ...]:
     point = point_of(view)
     if not point:
         return unless_up(view, f"dont {FLAT}")
+    if view.match:
+        return unless_up(view, f"lay {point} {MATCH_LAY}")
     return unless_up(view, f"lay {_LAY_ODDS[point]}") if is_up(view, "dont") else ()
 
 

@@ -72,7 +72,7 @@ class RandomLegal(_RandomStrategy):
         return key, None
 
     def _change(self, view: TableView) -> tuple[BetKey, Operation | None]:
-        bets, rules = view.own_bets, self._rules
+        bets, rules = view.own_bets, view.current_rules(self._rules)
         if not bets:
             return BetKey(0, 0), None
         key = self._random.choice(list(bets))

@@ -103,6 +103,7 @@ NUMBERS_NEEDED: Mapping[str, int] = {
 }
 """How many numbers each bet keyword requires besides the amount: 1 for `place`, 2 for `hop`."""
 
+VIG_NOTE = "; costs a vig"
 _DESCRIPTIONS: Mapping[CrapsBet, str] = {
     CrapsBet.PASS: (
         "wins on a come-out 7 or 11, loses on 2, 3 or 12; then needs the point before a 7"
@@ -116,8 +117,8 @@ _DESCRIPTIONS: Mapping[CrapsBet, str] = {
     CrapsBet.DONT_COME_ODDS: "added to a don't come bet on the number; wins with it",
     CrapsBet.PLACE: "wins if the number rolls before a 7",
     CrapsBet.PLACE_LOSE: "wins if a 7 rolls before the number",
-    CrapsBet.BUY: "wins if the number rolls before a 7; costs a vig",
-    CrapsBet.LAY: "wins if a 7 rolls before the number; costs a vig",
+    CrapsBet.BUY: f"wins if the number rolls before a 7{VIG_NOTE}",
+    CrapsBet.LAY: f"wins if a 7 rolls before the number{VIG_NOTE}",
     CrapsBet.PUT: "a pass bet on a number you choose",
     CrapsBet.PUT_ODDS: "added to a put bet on the number; wins with it",
     CrapsBet.BIG: "wins if the number rolls before a 7",

@@ -1,21 +1,63 @@
-"""The stakes of a match, which rise with each hand (R33, PROTOCOL 12.4).
+"""The rules of a match: five kinds of bets, at stakes that rise with each hand (R33).
 
 `GameClock` counts the hands. The limits of a hand apply only when a player changes a bet.
 """
 
+from collections.abc import Sequence
 from functools import lru_cache
 
-from msgspec.structs import asdict, replace
+from msgspec.structs import replace
+from typing_extensions import override
 
+from node.game.craps.bet_names import VIG_NOTE
+from node.game.craps.bets import CrapsBet
+from node.game.craps.board import POINT
+from node.game.craps.params import CrapsParams
+from node.game.craps.refusals import CrapsRefusal
+from node.game.craps.resolution import BetEffect, BetVerdict
 from node.game.craps.rules import CrapsRules
 from node.game.options import StakeLimits
 from node.game.params import HANDS_MAX
-from node.game.rules import GameRules
+from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Refusal, Settlement
 
 STAKE_FACTORS = (2, 4, 8, 12, 20, 30, 40, 50, 60, 80)
 """The stake of each hand, in table minimums. docs/design-decisions.md explains the numbers."""
 STAKES_PER_BET_MAX = 3
 """A higher limit would let a player wait for the last hand and win the match with one bet."""
+MATCH_OPTIONS = ("crapless", "bar", "field_2", "field_12", "line", "number", "field")
+"""The house options that have an effect on a match."""
+_ON_THE_POINT = (CrapsBet.BUY, CrapsBet.LAY)
+_OFFERED = (CrapsBet.PASS, CrapsBet.DONT_PASS, CrapsBet.FIELD, *_ON_THE_POINT)
+
+
+class MatchRules(CrapsRules):
+    """The rules of one hand. No bet outlasts the roll that decides the point."""
+
+    @property
+    @override
+    def bet_help(self) -> Sequence[tuple[str, str]]:
+        rows = (row for row in super().bet_help if row[0] != "max odds")
+        return [(syntax, text.removesuffix(VIG_NOTE)) for syntax, text in rows]
+
+    @override
+    def check_bet(self, board: Board, bets: Bets, key: BetKey, amount: int) -> Refusal | None:
+        if key.kind in _ON_THE_POINT and key.number != board[POINT]:
+            return Refusal(CrapsRefusal.NOT_THE_POINT, tuple(key))
+        return super().check_bet(board, bets, key, amount)
+
+    @override
+    def check_working(self, board: Board, bets: Bets, key: BetKey, working: int) -> Refusal | None:
+        if key in bets:
+            return Refusal(CrapsRefusal.NOT_CALLABLE, tuple(key))
+        return super().check_working(board, bets, key, working)
+
+    @override
+    def vig(self, key: BetKey, stake: int) -> int:
+        return 0
+
+    @override
+    def _settle_win(self, key: BetKey, bet: Bet, verdict: BetVerdict) -> Settlement:
+        return super()._settle_win(key, bet, verdict._replace(effect=BetEffect.WIN))
 
 
 def _limits_in_hand(limits: StakeLimits, hand: int) -> StakeLimits:
@@ -25,17 +67,21 @@ def _limits_in_hand(limits: StakeLimits, hand: int) -> StakeLimits:
 
 def stake_in_hand(rules: GameRules, hand: int) -> int:
     """Return the smallest line bet in `hand` (from 1) of a match with the table's `rules`."""
-    assert isinstance(rules, CrapsRules), "only craps has matches"
+    assert type(rules) is CrapsRules, "only craps has matches, and a hand's limits are raised"
     return _limits_in_hand(rules.params.line, hand).minimum
 
 
 @lru_cache(maxsize=2 * HANDS_MAX)
 def rules_in_hand(rules: GameRules, hand: int) -> GameRules:
-    """Return the table's `rules` with the limits of `hand` (from 1) of a match."""
-    assert isinstance(rules, CrapsRules), "only craps has matches"
+    """Return the rules of `hand` (from 1) of a match with the table's `rules`."""
+    assert type(rules) is CrapsRules, "only craps has matches, and a hand's limits are raised"
+    kept = {name: getattr(rules.params, name) for name in MATCH_OPTIONS}
     raised = {
         name: _limits_in_hand(value, hand)
-        for name, value in asdict(rules.params).items()
+        for name, value in kept.items()
         if isinstance(value, StakeLimits)
     }
-    return CrapsRules(replace(rules.params, **raised))
+    closed = tuple(kind.value for kind in CrapsBet if kind not in _OFFERED)
+    points = rules.params.points
+    offered = CrapsParams(closed=closed, buy_numbers=points, lay_numbers=points, vig_minimum=0)
+    return MatchRules(replace(offered, **kept | raised))

@@ -24,7 +24,7 @@ _LISTS = {
     "advanced": tuple(kind.value for kind in CrapsBet if kind not in _BASIC),
     "unusual": tuple(kind.value for kind in CrapsBet if kind not in _FAMILIAR),
 }
-"""Names for the bets that a match and the app's other craps tables leave out, longest first."""
+"""Names for lists of bets that a table can leave out, longest first."""
 
 
 def read_odds(text: str) -> Sequence[int] | str:

@@ -33,6 +33,7 @@ class CrapsRefusal(RefusalCode):
     ODDS_TOO_HIGH = 117, Text("bet_odds_too_high"), "count", "odds"
     NOT_CALLABLE = 118, Text("bet_not_callable")
     NO_SUCH_CALL = 119, Text("receipt_invalid_call"), "call"
+    NOT_THE_POINT = 120, Text("bet_not_the_point")
 
 
 _FLAT_BET_HINTS: Mapping[int, Text] = {

@@ -45,7 +45,7 @@ from node.runtime.reporting import welcome_text
 from node.settings.table_rules import rule_settings
 from node.storage.internet import internet_notice
 from node.texts import Text, Wording
-from node.views.crowd import RAIL_PLAYERS, Ranking, Rival, Totals, totals_of
+from node.views.crowd import RAIL_PLAYERS, Ranking, Totals, totals_of
 from node.views.finale import Ending, finale_of
 from node.views.lobby import JoinRequestView
 from node.views.needs import needs_of
@@ -110,7 +110,6 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
             the viewer's payouts. A list by slot that has gaps is sent as an object.
         totals: The sums over all players.
         rank: The viewer's place by net winnings, from 1; or 0 unless they are ranked.
-        rival: The player next ahead of the viewer or, if the viewer leads, next behind.
         outlook: At craps, what the viewer's bets win on each total of the next roll, from 2 to 12.
         game: The name of the game played at the table.
         point: The point, or 0 if the puck is off or the game has no puck.
@@ -150,7 +149,6 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
     view: TableView
     totals: Totals = msgspec.field(default_factory=Totals)
     rank: int = 0
-    rival: Rival | None = None
     outlook: tuple[NetRange, ...] = ()
     game: str
     point: int
@@ -372,7 +370,6 @@ class TablePart:
             "has_shooter_bet": bool(view.match) or rules.may_shoot(board, bets),
             "view": own,
             "rank": self.ranking.rank(slot),
-            "rival": msgspec.to_builtins(self.ranking.rival(slot)),
             "places": self.places(slot),
             "may_pass_dice": _may_pass_dice(rules, view, slot),
         }
@@ -692,8 +689,7 @@ class TableFeed:
         basis = (
             view.players[slot], part.ranking.rank(slot), _may_pass_dice(table.rules, view, slot),
             view.chain, view.session, view.rolls, view.board, view.ended,
-            part.ranking.is_crowd, part.ranking.rival(slot), part.state.proof,
-            slot in part.ranking.shown, part.places(slot),
+            part.ranking.is_crowd, part.state.proof, slot in part.ranking.shown, part.places(slot),
         )  # fmt: skip
         is_valid, viewer.basis = basis == viewer.basis, basis
         return part, viewer.seat if is_valid else self._seat(table, part, slot)

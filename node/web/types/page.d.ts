@@ -90,8 +90,6 @@ declare global {
     /** By `rollKey`. */
     rollValidity: Map<string, Validity>;
     isInOtherTab?: boolean;
-    /** The simple view is shown in place of the full table. */
-    isSimple: boolean;
     hasBetSinceRoll: boolean;
     /** A tap has had no result for so long that the viewer would wonder. */
     isTapWaiting?: boolean;

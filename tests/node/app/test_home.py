@@ -203,7 +203,7 @@ def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None
     press(home, "New table")
     home.get_by_label("Table name").fill("<b>Friday</b>")
     home.get_by_text("More", exact=True).click()
-    home.get_by_label("Max odds").fill("2x")  # A rule of craps, which sic bo would refuse.
+    home.get_by_label("Field 2 pays").fill("3")  # A rule of craps, which sic bo would refuse.
     home.get_by_role("radio", name="Sic bo").check()
     press(home, "Create table")
     assert " · ".join(english(app.wait_for_stage("lobby")["lobby"]["terms"])).startswith("Sic bo")

@@ -38,6 +38,7 @@ def table_of(players: int, params: GameParams = PARAMS) -> GameState:
 )
 def test_crowd_gets_a_second_for_100_players(players: int, roll_ms: int, tick_ms: int) -> None:
     state = table_of(players)
+    state.session_in(0).held = True  # The shooter has made the last roll.
     assert run(state, 0, Roll(0), 0) == Receipt(ReceiptCode.TOO_EARLY, (roll_ms,))
     assert run(state, tick_ms - 1, Tick(0), 1) == Receipt(ReceiptCode.NOT_DUE, (1,))
     assert not run(state, tick_ms, Tick(0), 1).code
@@ -81,8 +82,7 @@ def test_crowd_that_stays_ready_keeps_its_time_unless_all_are_ready() -> None:
 
 def test_crowd_keeps_its_time_before_a_quick_roll() -> None:
     state = table_of(900, replace(MATCH, betting_min_ms=0))
-    for second_die in 3, 4:
-        run(state, state.time_ms + 9_000, Roll(0), 0)
-        state.settle(0, seed_for(state, 0, outcome_of(1, second_die)))
+    run(state, 9_000, Roll(0), 0)
+    state.settle(0, seed_for(state, 0, outcome_of(1, 3)))
     assert run(state, state.time_ms, Roll(0), 0) == Receipt(ReceiptCode.TOO_EARLY, (9_000,))
     assert run(state, state.time_ms, Tick(0), 0) == Receipt(ReceiptCode.NOT_DUE, (12_000,))

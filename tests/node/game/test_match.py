@@ -8,18 +8,20 @@ from msgspec.structs import replace
 from node.game import operations as op
 from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import outcome_of
-from node.game.craps.match import STAKE_FACTORS
+from node.game.craps.match import STAKE_FACTORS, rules_in_hand
+from node.game.craps.option_format import read_kinds
+from node.game.craps.params import CrapsParams
 from node.game.craps.refusals import CrapsRefusal
 from node.game.game_clock import GameClock
 from node.game.params import GUESTS_MAX, HANDS_MAX
 from node.game.receipts import ReceiptCode
-from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, validate_params
+from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, valid_rules, validate_params
 from node.game.session import CROWD_MS_MAX
 from node.game.state import GameState
 from tests.node.game.real_games import MATCH
 from tests.node.game.tables import GameHarness, seed_for, sitting_out
 
-PASS, FIELD, PLACE = CrapsBet.PASS, CrapsBet.FIELD, CrapsBet.PLACE
+PASS, FIELD, BUY, LAY = CrapsBet.PASS, CrapsBet.FIELD, CrapsBet.BUY, CrapsBet.LAY
 FOUR, FIVE, SEVEN = outcome_of(1, 3), outcome_of(2, 3), outcome_of(3, 4)
 OFF = 2
 
@@ -56,7 +58,6 @@ def before_quick_roll() -> GameHarness:
     game = start(betting_min_ms=15_000)
     game.bet(0, PASS, 10)
     game.roll(FOUR, ms=15_000)
-    game.roll(FIVE)
     return game
 
 
@@ -103,29 +104,36 @@ def test_bet_does_not_take_the_dice_after_everybody_has_sat_out() -> None:
     game = start()
     game.bet(1, PASS, 10)
     game.roll(FOUR)
-    watch(game, FIVE, 30_000)
+    for player in 1, 0:
+        game.state.sit_out(player)
+    watch(game, FIVE, 8_000)
     assert (sitting_out(game), game.state.shooter(0)) == ([0, 1], 0)
     game.bet(1, FIELD, 10)
     assert game.state.shooter(0) == 0
 
 
-@pytest.mark.parametrize(("hands", "quick_ms"), [(5, 8_000), (0, 30_000)])
-def test_only_a_match_is_quick_and_only_while_its_point_stays_on(hands: int, quick_ms: int) -> None:
+@pytest.mark.parametrize(
+    ("hands", "windows_ms"),
+    [(5, [8_000, 8_000, 30_000]), (1, [30_000, 8_000, 30_000]), (0, [30_000] * 3)],
+)
+def test_match_is_quick_while_a_point_is_on_except_as_the_finale_opens(
+    hands: int, windows_ms: list[int]
+) -> None:
     game = start(hands=hands)
     game.bet(0, PASS, 10)
-    for outcome, ms in (FOUR, 30_000), (FIVE, quick_ms), (FIVE, quick_ms), (FOUR, 30_000):
+    for outcome, ms in zip((FOUR, FIVE, FOUR), windows_ms, strict=True):
         game.roll(outcome)
         assert game.session().window_ms(game.state.params) == ms
 
 
-@pytest.mark.parametrize("first", [op.PlaceBet(0, PLACE, 5, 10), op.Ready(0, op.STAY_READY)])
+@pytest.mark.parametrize("first", [op.PlaceBet(0, FIELD, 0, 10), op.Ready(0, op.STAY_READY)])
 def test_countdown_is_fixed_and_a_bet_at_its_end_counts(first: op.Operation) -> None:
     game = before_quick_roll()
     game.expect_ok((1, first), ms=0)
     assert game.expect_refusal(0, op.Roll(0), ms=4_999).values == (1,)
-    game.expect_ok((1, op.PlaceBet(0, FIELD, 0, 10)), (0, op.Roll(0)), ms=1)
+    game.expect_ok((1, op.PlaceBet(0, BUY, 4, 10)), (0, op.Roll(0)), ms=1)
     game.run_block(outcomes=[(0, FOUR)])
-    assert [row.profit for row in game.results[-1].bets if row.player == 1] == [10]
+    assert [row.profit for row in game.results[-1].bets if row.kind == BUY] == [20]
 
 
 @pytest.mark.parametrize(
@@ -151,16 +159,58 @@ def test_removing_the_only_bet_does_not_put_off_a_roll_for_the_point(
     assert (is_over(game), game.state.due()) == (True, None)
 
 
-def test_watching_costs_nothing_but_an_abandoned_match_pauses() -> None:
-    game = before_quick_roll()
-    game.expect_ok((1, op.PlaceBet(0, PLACE, 6, 12)), ms=0)
-    for _ in range(MATCH.absent_ms // 8_000):
+def test_watching_a_bet_costs_neither_the_seat_nor_the_next_turn() -> None:
+    game = start(betting_min_ms=15_000)
+    game.bet(1, PASS, 10)
+    game.roll(FOUR, ms=15_000)
+    for _ in range(MATCH.absent_ms // 8_000 + 1):
         watch(game, FIVE, 8_000)
-    watch(game, FOUR, 8_000)
-    assert (sitting_out(game), game.state.seated_in(1), game.state.shooter(0)) == ([], 0, 0)
-    for _ in range(2):
-        watch(game, FIVE, 30_000)
+    watch(game, SEVEN, 8_000)
+    assert (sitting_out(game), game.state.seated_in(1), game.state.shooter(0)) == ([], 0, 1)
+    assert game.state.due() is None, "without a new bet, the dice rest"
+
+
+@pytest.mark.parametrize(("bettor", "idle"), [(0, 1), (1, 0)])
+def test_only_a_player_without_a_bet_sits_out_in_the_finale(bettor: int, idle: int) -> None:
+    game = start(hands=1)
+    game.expect_ok((bettor, op.PlaceBet(0, PASS, 0, 10)), (idle, op.Ready(0)))
+    game.roll(FOUR)
+    watch(game, FIVE, 30_000)
+    assert (sitting_out(game), game.state.shooter(0)) == ([idle], bettor)
+
+
+def test_finale_that_nobody_attends_pauses() -> None:
+    game = start(hands=1)
+    game.bet(0, PASS, 10)
+    for outcome in FOUR, FIVE:
+        watch(game, outcome, 30_000)
     assert game.state.pause.is_paused
+
+
+def test_match_offers_its_cards_whatever_the_options_of_an_older_version_say() -> None:
+    options = CrapsParams(closed=tuple(read_kinds("advanced")), buy_numbers=(), vig_rounding=0)
+    game = start(rules=encode_choice(CRAPS, options))
+    for outcome, expected in (FOUR, ["pass", "dont", "field"]), (FIVE, ["buy 4", "lay 4", "field"]):
+        rules, board = rules_in_hand(valid_rules(game.state.params.rules), 1), game.session().board
+        is_open = [key for key in rules.bet_keys if not rules.check_bet(board, {}, key, 6)]
+        assert sorted(map(rules.bet_name, is_open)) == sorted(expected)
+        game.bet(0, FIELD, 6)
+        game.roll(outcome)
+
+
+@pytest.mark.parametrize(("outcome", "nets"), [(FIVE, [45, -30]), (SEVEN, [-30, 20])])
+def test_bets_on_the_target_pay_true_odds_and_come_down(outcome: int, nets: list[int]) -> None:
+    game = start()
+    game.bet(0, FIELD, 10)
+    game.roll(FIVE)
+    before = [account.chips for account in game.state.accounts]
+    assert game.expect_refusal(0, op.PlaceBet(0, BUY, 6, 30)).code == CrapsRefusal.NOT_THE_POINT
+    game.expect_ok((0, op.PlaceBet(0, BUY, 5, 30)), (1, op.PlaceBet(0, LAY, 5, 30)))
+    assert game.expect_refusal(0, op.Working(0, BUY, 5, OFF)).code == CrapsRefusal.NOT_CALLABLE
+    game.state = GameState.from_leaves(game.state.params, game.state.leaves())
+    game.roll(outcome)
+    assert [a.chips - chips for a, chips in zip(game.state.accounts, before, strict=True)] == nets
+    assert game.session().layout == 0
 
 
 @pytest.mark.parametrize("outcome", [FOUR, SEVEN])
@@ -198,7 +248,7 @@ def test_only_the_first_roll_waits_for_players_without_a_seat(accomplice: op.Ope
     game.roll(SEVEN, ms=1)
 
 
-def test_combining_reducing_and_odds_do_not_evade_the_limits() -> None:
+def test_combining_and_reducing_do_not_evade_the_limits() -> None:
     game = start(hands_played=2)
     game.bet(0, PASS, 120)
     game.bet(0, FIELD, 40)
@@ -206,8 +256,7 @@ def test_combining_reducing_and_odds_do_not_evade_the_limits() -> None:
     twice = op.PlaceBets(0, ((FIELD, 0, 41), (FIELD, 0, 40)))
     assert game.expect_refusal(0, twice).code == CrapsRefusal.OVER_LIMIT
     game.roll(FOUR)
-    odds = op.PlaceBet(0, CrapsBet.PASS_ODDS, 0, 121)
-    assert game.expect_refusal(0, odds).code == CrapsRefusal.OVER_ODDS_LIMIT
+    assert game.expect_refusal(0, op.PlaceBet(0, BUY, 4, 121)).code == CrapsRefusal.OVER_LIMIT
 
 
 def test_longest_match_stays_within_the_table_maximum() -> None:
@@ -215,19 +264,6 @@ def test_longest_match_stays_within_the_table_maximum() -> None:
     game = start(hands=HANDS_MAX, hands_played=HANDS_MAX - 1)
     game.bet(0, FIELD, 400)
     assert game.expect_refusal(0, op.PlaceBet(0, FIELD, 0, 101)).values[3] == 500
-
-
-def test_bet_from_an_earlier_hand_wins_and_can_be_pressed_or_taken_down() -> None:
-    game = start()
-    for number in 4, 5:
-        game.bet(1, PLACE, 10, number)
-        game.expect_ok((1, op.Working(0, PLACE, number, OFF)))
-    lose_hand(game, 10)
-    game.expect_ok((1, op.Working(0, PLACE, 4, 1)), (0, op.PlaceBet(0, PASS, 0, 20)))
-    assert [row.profit for row in game.roll(FOUR).bets] == [18]
-    assert game.expect_refusal(1, op.PlaceBet(0, PLACE, 4, 5)).code == CrapsRefusal.UNDER_LIMIT
-    game.expect_ok((1, op.PlaceBet(0, PLACE, 4, 10)), (1, op.TakeDown(0, PLACE, 5)))
-    assert game.bets(1) == {(PLACE, 4): 20}
 
 
 def test_only_a_seven_out_changes_the_hand() -> None:
@@ -276,8 +312,7 @@ def test_bank_covers_a_full_table_with_every_bet_at_the_last_maximum() -> None:
     assert state.apply(0, op.Roll(0), 0).code == 0
     state.end_block()
     state.settle(0, seed_for(state, 0, FOUR))
-    everyone(op.PlaceBet(0, CrapsBet.PASS_ODDS, 0, 300), op.PlaceBet(0, FIELD, 0, 300))
-    everyone(*(op.PlaceBet(0, PLACE, number, 300) for number in (4, 5, 6, 8, 9, 10)))
+    everyone(op.PlaceBet(0, BUY, 4, 300), op.PlaceBet(0, FIELD, 0, 300))
 
 
 @pytest.mark.parametrize(

@@ -2,7 +2,9 @@
 
 import pytest
 
+from node.game.craps.bets import CrapsBet
 from node.game.operations import (
+    STAY_READY,
     Leave,
     Operation,
     PassDice,
@@ -15,6 +17,7 @@ from node.game.operations import (
     Working,
 )
 from node.game.receipts import ReceiptCode
+from node.game.registry import CRAPS, GAMES
 from node.game.session import GuardContext, guard_window_over
 from tests.node.game.tables import SHORT_TIMERS, GameHarness, sitting_out
 from tests.node.game.tiny import FIELD, OFF, RIDE, STAY
@@ -44,6 +47,23 @@ def test_sleeping_shooter_costs_one_window(mid_hand: GameHarness, active: tuple[
     roll_automatically(mid_hand, *active)
     assert (mid_hand.results[-1].shooter, mid_hand.results[-1].next_shooter) == ((0,), (3,))
     assert sitting_out(mid_hand) == [0, 1, 2]
+
+
+@pytest.mark.parametrize("handover", [PassDice(0), Leave(0), TakeDown(0, CrapsBet.PASS, 0)])
+@pytest.mark.parametrize("stays_ready", [False, True])
+def test_player_who_is_handed_the_dice_at_the_last_moment_does_not_sit_out(
+    handover: Operation, stays_ready: bool
+) -> None:
+    game = GameHarness(3, SHORT_TIMERS, GAMES).open_session(0, 1, 2, game=CRAPS)
+    for player in range(3):
+        game.bet(player, CrapsBet.PASS, 10)
+    if stays_ready:
+        game.expect_ok((1, Ready(0, STAY_READY)))
+        game.state.continue_at(game.state.time_ms + 1)  # The window starts after her bet.
+    due_ms = game.session().since_ms + MAX_MS
+    game.expect_ok((0, handover), (2, Tick(0)), ms=due_ms - game.state.time_ms)
+    game.run_block(outcomes=[(0, 0)], ms=1)
+    assert (game.results[-1].shooter, 1 in sitting_out(game)) == ((1,), False)
 
 
 def test_shooter_who_wakes_up_before_the_next_roll_keeps_the_dice(mid_hand: GameHarness) -> None:

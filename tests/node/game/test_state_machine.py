@@ -126,12 +126,12 @@ def test_session_performs_the_effects_of_a_transition_in_order() -> None:
     session.sit(4, 500)
     session.dice = 1
     context = GuardContext(session, 1, 900, can_close=True, params=GameParams())
-    # `take_dice` runs after `move_dice`, so it sees the new dice seat. `set_caller` runs last.
+    # `call_roll` runs after `move_dice`, so it sees the new dice seat. `set_caller` runs last.
     session.perform(
         Transition(
             Phase.CLOSING,
             (),
-            (GameSession.move_dice, GameSession.take_dice, GameSession.set_caller),
+            (GameSession.move_dice, GameSession.call_roll, GameSession.set_caller),
         ),
         context,
     )

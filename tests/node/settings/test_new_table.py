@@ -49,17 +49,23 @@ def test_every_preset_gives_a_table_with_the_default_limits(preset: str, game: s
         *(TableRequest("", preset=preset.id) for preset in table_form().presets),
         TableRequest("", preset="friendly", buy_in=300, min_bet=2, max_bet=50, pace="relaxed"),
         TableRequest("", preset="casino", rules={"minutes": "45", "closed": ""}),
-        TableRequest("", rules={"hands": "3", "closed": "unusual,fire"}),
-        TableRequest("", rules=SKIP_EDGES | {"odds": "10x", "field": "1-20", "rebuys_max": "1"}),
+        TableRequest("", rules={"hands": "3", "field_12": "3"}),
+        TableRequest("", rules=SKIP_EDGES | {"bar": "2", "field": "1-20", "rebuys_max": "1"}),
     ],
 )
 def test_form_can_be_recovered_from_its_table(form: TableRequest) -> None:
     assert request_for(table_of(form)[0]) == form
 
 
+def test_match_neither_lists_nor_keeps_the_options_that_it_ignores() -> None:
+    older = table_of(TableRequest("", rules={"odds": "1x", "closed": "advanced"}))
+    assert rule_settings(*older) == rule_settings(*table_of(TableRequest("")))
+    assert request_for(older[0]) == TableRequest("")
+
+
 def test_limits_and_pace_become_rules_and_other_rules_override_them() -> None:
     rules = SKIP_EDGES | {"field": "1-20", "vig_on_win": "1"}
-    request = TableRequest("Anna", min_bet=10, max_bet=300, pace="fast", rules=rules)
+    request = TableRequest("Anna", "", "casino", min_bet=10, max_bet=300, pace="fast", rules=rules)
     assert table_settings(request)[0] == "Anna's table"
     assert set(map(str, rule_settings(*table_of(request)))) >= {
         "Line bet limits: 10-300",

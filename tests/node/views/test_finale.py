@@ -11,7 +11,7 @@ from node.game.cash_out import cash_out
 from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import SUMS, outcome_of
 from node.game.game_clock import GameClock
-from node.game.registry import CRAPS, GAMES
+from node.game.registry import CRAPS, GAMES, rules_in_hand, valid_rules
 from node.views.crowd import Ranking, totals_of
 from node.views.finale import BETS_CACHED, Ending, finale_of
 from node.views.table import BetView, PlayerView, TableView, build_view
@@ -22,6 +22,7 @@ from tests.work import count_lines
 
 NAMES = [f"P{slot}" for slot in range(8)]
 LATECOMER, SPECTATOR = 6, 7
+RULES = valid_rules(MATCH.rules)
 
 
 def last_hand(rake_bp: int = 0) -> GameHarness:
@@ -36,31 +37,30 @@ def view_of(game: GameHarness) -> TableView:
     return replace(view, member_keys=("",) * len(NAMES), connections=("",) * len(NAMES))
 
 
-def part_of(game: GameHarness, view: TableView) -> TablePart:
-    rules = game.session().rules
-    return TablePart(rules, game_page_state(rules, view), 0)
+def part_of(view: TableView) -> TablePart:
+    return TablePart(RULES, game_page_state(RULES, view), 0)
 
 
 def before_the_end(seed: int) -> GameHarness:
     """Return a last hand with the target 4, and random bets of all kinds that a match allows."""
     rng, game = random.Random(seed), last_hand(rake_bp=100 * seed)
-    keys = [key for key in game.session().rules.bet_keys if key.kind <= CrapsBet.FIELD]
+    keys = (CrapsBet.BUY, 4), (CrapsBet.LAY, 4), (CrapsBet.FIELD, 0)
     for slot in range(LATECOMER):
         game.bet(slot, CrapsBet.DONT_PASS if slot % 2 else CrapsBet.PASS, 150)
     for dice in (1, 3), (4, 5), (2, 4):
         game.roll(outcome_of(*dice), ms=6_000)
         for slot in range(LATECOMER):
-            bets = (op.PlaceBet(0, *key, rng.choice((120, 150))) for key in rng.sample(keys, 40))
+            bets = (op.PlaceBet(0, *key, rng.choice((120, 150))) for key in rng.sample(keys, 2))
             game.run_block(*((slot, bet) for bet in bets), ms=1)
-    game.bet(LATECOMER, CrapsBet.PLACE, 120, 8)
-    assert len({bet.kind for player in view_of(game).players for bet in player.bets}) == 6
+    game.bet(LATECOMER, CrapsBet.BUY, 120, 4)
+    assert len({bet.kind for player in view_of(game).players for bet in player.bets}) == 5
     return game
 
 
 @pytest.mark.parametrize("seed", [0, 1])
 def test_prediction_is_the_result_of_really_rolling_each_total(seed: int) -> None:
     game = before_the_end(seed)
-    part, endings = part_of(game, view_of(game)), []
+    part, endings = part_of(view_of(game)), []
     for total in range(2, 13):
         game = before_the_end(seed)
         game.roll(SUMS.index(total), ms=6_000)
@@ -72,13 +72,27 @@ def test_prediction_is_the_result_of_really_rolling_each_total(seed: int) -> Non
         places = {slot: 1 + sum(net > nets[slot] for net in nets.values()) for slot in nets}
         predicted = [part.seat(slot)["places"][total - 2] for slot in range(len(NAMES))]
         assert predicted == [places.get(slot, 0) for slot in range(len(NAMES))]
-        assert (LATECOMER in nets, SPECTATOR in nets) == (total in {7, 8}, False)
+        assert (LATECOMER in nets, SPECTATOR in nets) == (total in {4, 7}, False)
         if game.state.clock.is_over(game.state.params):
             names = tuple(NAMES[slot] for slot in places if places[slot] == 1)
             endings.append(Ending(total, names, len(names), max(nets.values())))
-            assert part_of(game, view_of(game)).seat(0)["places"] == ()
+            assert part_of(view_of(game)).seat(0)["places"] == ()
     assert [ending.total for ending in endings] == [4, 7]
-    assert sorted(part.state.finale, key=lambda ending: ending.total) == endings
+    assert [replace(each, is_out_of_reach=False) for each in part.state.finale] == endings
+
+
+@pytest.mark.parametrize(("total", "reach"), [(4, 1_200), (7, 150)])
+@pytest.mark.parametrize("margin", [0, 1])
+def test_winner_is_out_of_reach_only_beyond_the_most_that_all_cards_win(
+    total: int, reach: int, margin: int
+) -> None:
+    game = last_hand()
+    game.bet(1, CrapsBet.PASS, 300)
+    game.roll(outcome_of(1, 3))
+    first, *others = (view := view_of(game)).players
+    leader = replace(first, net=reach + margin, is_ranked=True)
+    endings = part_of(replace(view, players=(leader, *others))).state.finale
+    assert {each.total: each.is_out_of_reach for each in endings}[total] == bool(margin)
 
 
 def test_total_that_decides_nothing_changes_no_place() -> None:
@@ -88,22 +102,22 @@ def test_total_that_decides_nothing_changes_no_place() -> None:
         game.roll(outcome_of(3, 4))
     game.bet(0, CrapsBet.PASS, 100)
     game.roll(outcome_of(1, 3))
-    assert part_of(game, view_of(game)).places(0) == (1, 1, 1, 1, 1, 2, 1, 1, 1, 1, 1)
+    assert part_of(view_of(game)).places(0) == (1, 1, 1, 1, 1, 2, 1, 1, 1, 1, 1)
 
 
 def test_finale_counts_all_tied_winners_but_no_removed_player() -> None:
     game = last_hand()
     for slot in range(LATECOMER):
         game.bet(slot, CrapsBet.PASS, 100 if slot else 300)
-    assert part_of(game, view_of(game)).state.finale == ()
+    assert part_of(view_of(game)).state.finale == ()
     game.roll(outcome_of(1, 3))
     first, *others = (view := view_of(game)).players
-    part = part_of(game, replace(view, players=(replace(first, removed=True), *others)))
+    part = part_of(replace(view, players=(replace(first, removed=True), *others)))
     assert Ending(4, ("P1", "P2", "P3"), 5, 100) in part.state.finale
     assert not any(part.places(0))
     *players, last = part.state.view.players
     restored = replace(view, players=(*players, replace(last, replaces=(0,))))
-    assert Ending(4, ("P7",), 1, 300) in part_of(game, restored).state.finale
+    assert Ending(4, ("P7",), 1, 300) in part_of(restored).state.finale
 
 
 def test_player_without_a_decided_bet_is_not_ahead_of_those_who_lost() -> None:
@@ -115,7 +129,7 @@ def test_player_without_a_decided_bet_is_not_ahead_of_those_who_lost() -> None:
     view = view_of(game)
     ranking = Ranking(view)
     assert [*map(ranking.rank, range(4))] == [0, 0, 2, 1]
-    assert (ranking.slots[:3], ranking.rival(0)) == ([3, 2, 0], None)
+    assert ranking.slots[:3] == [3, 2, 0]
     assert totals_of(view).ranked == 2
 
 
@@ -131,7 +145,7 @@ def test_crowd_is_split_by_each_players_larger_line_bet() -> None:
 
 def test_tap_in_a_crowd_does_not_value_each_seats_bets_again() -> None:
     game, rng = before_the_end(0), random.Random(0)
-    rules, view = game.session().rules, view_of(game)
+    rules, view = rules_in_hand(RULES, 5), view_of(game)
     bets = [bet for player in view.players for bet in player.bets]
     first, *others = (replace(view.players[0], bets=(*rng.sample(bets, 6),)) for _ in range(500))
     assert finale_of(rules, replace(view, players=(first, *others)))
@@ -145,6 +159,6 @@ def test_finale_is_left_out_while_its_bets_would_overflow_the_cache() -> None:
     field = BetView(kind=CrapsBet.FIELD, number=0, name="field", stake=100)
     bets = (replace(field, stake=1 + n) for n in range(BETS_CACHED + 1))
     crowd = tuple(PlayerView(name="", stack=0, bets=(bet,)) for bet in bets)
-    state = game_page_state(game.session().rules, replace(view, players=crowd, me=0))
+    state = game_page_state(RULES, replace(view, players=crowd, me=0))
     assert (state.finale, state.places) == ((), ())
-    assert part_of(game, view).state.finale
+    assert part_of(view).state.finale

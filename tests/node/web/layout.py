@@ -40,6 +40,7 @@ HIDDEN_JS = """() => {
   if (page.scrollHeight > innerHeight || page.scrollWidth > innerWidth)
     problems.push("the page scrolls");
   for (const button of document.querySelectorAll("#felt button, #players button, #rail button")) {
+    if (!button.checkVisibility()) continue;
     const { left, right, bottom } = button.getBoundingClientRect();
     const isInside = (part) => {
       const box = part.getBoundingClientRect();

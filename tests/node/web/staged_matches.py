@@ -4,9 +4,8 @@ from collections.abc import Mapping
 
 import msgspec
 from msgspec.structs import replace
-from playwright.sync_api import Page
+from playwright.sync_api import Page, ViewportSize
 
-from node.game.craps.option_format import read_kinds
 from node.game.craps.params import CrapsParams
 from node.game.craps.rules import CrapsRules
 from node.game.options import StakeLimits
@@ -26,14 +25,14 @@ from tests.node.web.staged_tables import (
 )
 
 LIMITS = StakeLimits(5, 500)
-CLOSED = tuple(map(int, read_kinds("advanced")))
-RULES = CrapsRules(CrapsParams(closed=CLOSED, line=LIMITS, number=LIMITS, field=LIMITS))
+RULES = CrapsRules(CrapsParams(line=LIMITS, number=LIMITS, field=LIMITS))
 
 
 def match(stakes: dict[str, int], point: int, dice: str, won: dict[str, int]) -> TableView:
     """Return the third hand after `dice` such as "24 61". Anna has `won` on the last roll."""
     payouts = tuple(PayoutView(player=0, name=name, chips=n, stake=40) for name, n in won.items())
-    recent = rolls(*(tuple(map(int, pair)) for pair in dice.split()), payouts=payouts)
+    thrown = rolls(*(tuple(map(int, pair)) for pair in dice.split()), payouts=payouts)
+    recent = tuple(replace(roll, shooter=1) for roll in thrown)
     others = (player(each.name, each.net, {"pass": 40}) for each in FULL_TABLE.players[1:])
     return replace(
         FULL_TABLE, players=(player("Anna", -250, stakes), *others), rolls=len(recent),
@@ -42,11 +41,13 @@ def match(stakes: dict[str, int], point: int, dice: str, won: dict[str, int]) ->
     )  # fmt: skip
 
 
-TARGET = match({"pass": 40, "place 8": 42}, 6, "24 53", {"place 8": 49, "field": -40})
-OPENING = match({}, 0, "24 61", {"pass": -40, "odds": -40, "field": -40})
+TARGET = match({"pass": 40, "buy 6": 80}, 6, "24 53", {"field": -40})
+OPENING = match({}, 0, "24 61", {"pass": -40, "buy 6": -40, "field": -40})
 LAST_HAND = MatchView(hand=5, hands=5, stake=100, next_stake=0, is_quick=True, ending_totals=(6, 7))
 RIVALS = player("Anna", 10, {"pass": 40}), player("Ben", 0, {"dont": 40})
 FINALE = replace(TARGET, match=LAST_HAND, shooter=1, players=RIVALS)
+SHORTEST = ViewportSize(width=320, height=460)
+"""The least that a match needs: a small phone with the toolbars of its browser."""
 
 
 def show_ending(

@@ -141,9 +141,9 @@ def table_snapshot(page: Page) -> str:
     return page.locator("#table").aria_snapshot().replace(" [disabled]", "")
 
 
-@pytest.mark.parametrize("is_simple", [True, False], ids=["simple view", "all bets"])
-def test_switch_in_a_game_leaves_no_text_in_the_old_language(show: Open, is_simple: bool) -> None:
-    view = TARGET if is_simple else replace(TARGET, match=None)
+@pytest.mark.parametrize("is_match", [True, False], ids=["match", "casino"])
+def test_switch_in_a_game_leaves_no_text_in_the_old_language(show: Open, is_match: bool) -> None:
+    view = TARGET if is_match else replace(TARGET, match=None)
     page = show(view, RULES)
     wait_for_roll_checks(page)
     page.locator("#open-players").click()
@@ -232,12 +232,11 @@ def test_each_card_posts_the_bet_that_it_names(
             card.click()
             _, (bet,) = page.wait_for_function("posted.pop()").json_value()
             kind, _, number = bet["bet"].partition(" ")
-            key = f"sides.{kind}.other" if kind in {"pass", "dont"} else f"bets.{kind}.title"
+            key = f"sides.{kind}" if kind in {"pass", "dont"} else f"bets.{kind}.title"
             assert title == message(tag, f"plain.{key}", n=number, name="Ben")
             assert re.findall(r"\d+", price) == [str(bet["amount"])]
             titles[title] = bet["bet"]
-    places = {"place 5", "place 6", "place 8"}
-    assert set(titles.values()) == {"pass", "dont", "field", "odds", "lay", *places}
+    assert set(titles.values()) == {"pass", "dont", "field", "buy 6", "buy 4", "lay 4"}
 
 
 def tour(page: Page) -> Iterator[str]:
@@ -260,9 +259,6 @@ def tour(page: Page) -> Iterator[str]:
         opener.click()
         yield str(opener.get_attribute("id"))
         page.keyboard.press("Escape")
-    for switch in page.locator("#switch-view:visible").all():
-        switch.click()
-        yield "all bets"
     show_ending(page, {"Anna": 9, "Ben": 5, "Carla": -14})
     yield "podium"
 

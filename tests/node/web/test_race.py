@@ -10,6 +10,7 @@ from node.views.table import MatchView, PlayerView, TableView
 from node.web.state.app_state import AppState
 from tests.node.view_fixtures import RULES
 from tests.node.web.accessibility import assert_accessible
+from tests.node.web.staged_matches import RULES as MATCH_RULES
 from tests.node.web.staged_tables import (
     DICE,
     FULL_TABLE,
@@ -77,7 +78,8 @@ def test_race_shows_the_lead_and_what_each_player_has_riding(show: Open) -> None
     expect(page.locator("#felt h2")).to_have_text("Ben leads by 70")
     expect(page.locator("#race strong")).to_have_text(["Ben", "Anna", "Carla", "Dev"])
     expect(page.locator(".race-place")).to_have_text(["1", "2", "3", "\u2013"])
-    expect(page.locator("#racer-1 .riding span")).to_have_text(["+80 on 7", "\u221280 on 6"])
+    expect(page.locator("#racer-1 .riding span")).to_have_text(["+80 on 7"])
+    expect(page.locator("#race .side")).to_have_text(["7 first", "6 first", "6 first"])
     ben, anna, carla = page.locator(".track b").evaluate_all(
         "(bars) => bars.map((bar) => bar.offsetWidth)"
     )
@@ -89,25 +91,22 @@ def test_nobody_leads_from_below_an_unranked_player_with_bets(show: Open) -> Non
     unranked = replace(ANNA, net=0, is_ranked=False)
     page = show(replace(MATCH, players=(unranked, CARLA)), query=BIG)
     expect(page.locator("#felt h2")).to_have_text("Nobody leads yet")
-    expect(page.locator(".track")).to_have_text(["\u221230", "No bet decided yet"])
+    expect(page.locator(".track")).to_have_text(["\u221230", ""])
     send(page, replace(MATCH, players=(replace(unranked, bets=()), CARLA)))
     expect(page.locator("#felt h2")).to_have_text("Carla leads")
 
 
-@pytest.mark.parametrize(("query", "where"), [(BIG, ".shooter-card"), ("", "#hint")])
-def test_shooter_who_lost_the_dice_to_the_clock_is_named(
-    show: Open, query: str, where: str
-) -> None:
+@pytest.mark.parametrize("query", [BIG, ""])
+def test_shooter_who_lost_the_dice_to_the_clock_is_named(show: Open, query: str) -> None:
     before = replace(MATCH, shooter=1, rolls=len(DICE))
     players = (ANNA, replace(BEN, sits_out=True), CARLA)
     seven_out = replace(NEW_HAND, shooter=2, players=players)
     page = show(before, query=query)
     send(page, replace(seven_out, board=MATCH.board, recent_rolls=rolls(*DICE, (1, 1))))
-    expect(page.locator(where)).to_contain_text("Ben didn\u2019t roll in time")
+    expect(page.locator("#hint")).to_contain_text("Ben didn\u2019t roll in time")
     page = show(before, query=query)
     send(page, seven_out)
-    expect(page.locator(where)).to_contain_text("Carla")
-    expect(page.locator(where)).not_to_contain_text("Ben")
+    expect(page.locator("#hint")).to_have_text("")
 
 
 def test_rules_stay_until_the_first_roll_although_players_have_bet(show: Open) -> None:
@@ -124,9 +123,10 @@ def test_hand_shooter_and_new_leader_are_announced_until_the_next_roll(show: Ope
     page = show(MATCH, query=BIG)
     players = (replace(ANNA, net=100), BEN, CARLA)
     send(page, replace(NEW_HAND, match=LAST_HAND, shooter=1, players=players))
-    expect(page.locator("#headline")).to_have_text("7 before the target: a miss")
+    expect(page.locator("#headline")).to_have_text("7 came first")
     expect(page.locator("#felt h2")).to_have_text(["Last hand", "Anna takes the lead by 10!"])
-    expect(page.locator(".announcement strong")).to_have_text("Ben has the dice")
+    expect(page.get_by_text("Ben has the dice")).to_have_count(1)
+    expect(page.locator("#race .side")).to_have_text(["With", "Against", "With"])
     assert page.evaluate("document.getAnimations().length") == 0, "motion is reduced"
     assert_accessible(page)
     send(page, replace(MATCH, players=players, rolls=9, recent_rolls=rolls(*DICE, (3, 4), (3, 3))))
@@ -141,6 +141,33 @@ def test_finale_names_each_winner_and_no_ranking_follows_the_last_roll(show: Ope
     send(page, replace(NEW_HAND, match=replace(LAST_HAND, is_over=True)))
     expect(page.locator("#felt")).to_have_text("And the winner is…")
     assert "Ben" not in page.locator("#table").inner_text()
+
+
+@pytest.mark.parametrize(
+    ("lead", "caption"),
+    [(300, "Unless a new bet catches up"), (900, "No bet can catch up on this roll")],
+)
+def test_finale_with_one_winner_says_so_and_shows_the_closest_contest(
+    show: Open, lead: int, caption: str
+) -> None:
+    players = (*MATCH.players, player("Dev", lead, {}), player("Eve", -35, {"pass": 20}))
+    page = show(replace(MATCH, match=FINALE, players=players), MATCH_RULES, BIG)
+    expect(page.locator(".finale li")).to_have_text(
+        [f"{caption}Dev wins either way", "The closest contestBen and Anna, 70 apart"]
+    )
+
+
+def test_big_screen_says_what_the_table_waits_for(show: Open) -> None:
+    page, later_ms = show(MATCH, query=BIG), MATCH.clock_ms + 600_000
+    ready = tuple(replace(one, ready=True) for one in MATCH.players)
+    for view, prompt in (
+        (replace(NEW_HAND, shooter=-1), "Scan the code with your phone to play."),
+        (replace(NEW_HAND, roll_allowed_ms=0), "Tap a card on your phone to bet."),
+        (replace(NEW_HAND, roll_allowed_ms=later_ms), "Bet on your phone, then tap Done betting."),
+        (replace(NEW_HAND, roll_allowed_ms=later_ms, players=ready), "Anna, tap Roll the dice."),
+    ):
+        send(page, view)
+        expect(page.locator(".prompt")).to_have_text(prompt)
 
 
 def test_quick_roll_is_counted_down(show: Open) -> None:

@@ -6,15 +6,7 @@
 
 import { total } from "../lib/total.js";
 
-/**
- * Return the values of the chips in the tray. In a match, they are one to three stakes.
- *
- * @param {Game} game
- */
-export function trayChips({ view: { match }, isSimple }) {
-  if (match) return [1, 2, 3].map((n) => n * match.stake);
-  return isSimple ? [5, 25, 100] : [1, 5, 25, 100, 500];
-}
+export const TRAY_CHIPS = [1, 5, 25, 100, 500];
 
 /**
  * Return the viewer's chips on the layout, with the pending changes.
@@ -126,6 +118,18 @@ export function maxStake(game, name, budget = availableChips(game), stakes = gam
  */
 export const suggestedStake = (game, name, n, max = maxStake(game, name)) =>
   max && Math.min(roundStake(game, name, n), max);
+
+/**
+ * Return what a tap on a match's card bets: the hand's stake, rounded up to pay in full, or as much
+ * of it as the table accepts.
+ *
+ * @param {Game} game
+ * @param {string} name
+ */
+export function cardStake(game, name) {
+  const { step } = /** @type {BettingArea} */ (game.areas.get(name));
+  return suggestedStake(game, name, Math.ceil((game.view.match?.stake ?? 0) / step) * step);
+}
 
 /**
  * Return up to three amounts to add to an odds bet: single odds, half of `max`, and `max`.

@@ -35,7 +35,7 @@ export function describeBet({ hasPuck, areas, pointNumbers, bar }, name) {
  * @param {string} name
  */
 export function plainBet({ point, pointNumbers, bar }, name) {
-  const [kind, n = point] = name.startsWith("place ") ? name.split(" ") : [name];
+  const [kind, n = point] = name.split(" ");
   const key = kind === "pass" && pointNumbers.includes(11) ? "craplessPass" : kind;
   if (!hasText(`plain.bets.${key}.title`)) return undefined;
   const values = { n, craps: bar === 2 ? 12 : 2 };
@@ -49,7 +49,7 @@ export function plainBet({ point, pointNumbers, bar }, name) {
  * @param {string} name
  */
 export const betTitle = (game, name) =>
-  ((game.isSimple && plainBet(game, name)) || describeBet(game, name))[0];
+  ((game.view.match && plainBet(game, name)) || describeBet(game, name))[0];
 
 /**
  * Return why the viewer cannot place any bet now, or "" if betting is open.
@@ -82,7 +82,7 @@ export function closedReason(game, name) {
   if (blockedReason(game)) return blockedReason(game);
   const { closed_reason: reason, max_bet: max } = /** @type {BettingArea} */ (game.areas.get(name));
   if (reason && max) return t("table.maxBet", { n: max });
-  if (reason && game.isSimple) return t("plain.refused.bet");
+  if (reason && game.view.match) return t("plain.refused.bet");
   if (!reason) return "";
   return hasText(`table.betClosed.${name}`) ? t(`table.betClosed.${name}`) : errorText(reason);
 }

@@ -12,7 +12,6 @@ import {
   roomOn,
   roundStake,
   totalStake,
-  trayChips,
 } from "./amounts.js";
 import { betTitle, blockedReason, closedReason } from "./bets.js";
 import { feedback } from "./feedback.js";
@@ -46,11 +45,6 @@ export const betting = {
 export function selectChip(n) {
   betting.chip = n;
   redraw();
-}
-
-/** Select the smallest chip if the tray no longer has the selected one. */
-export function keepChipInTray() {
-  if (!trayChips(game).includes(betting.chip)) [betting.chip] = trayChips(game);
 }
 
 const rebuyItem = () => `rebuy ${game.gameId} ${game.view.session}`;
@@ -199,7 +193,7 @@ export async function callBets(names, isOn) {
 export function takeDown(name, amount = Infinity) {
   const stake = game.displayedBets[name];
   if (!stake) return feedback.say(t("table.noBetHere"));
-  feedback.say(game.isSimple ? t("plain.takeBack.done") : t("table.takenDown"), true);
+  feedback.say(game.view.match ? t("plain.takeBack.done") : t("table.takenDown"), true);
   return amount < stake
     ? changeStakes([[name, -amount]], op.reduce(name, amount))
     : changeStakes([[name, -stake]], op.takeDown(name));

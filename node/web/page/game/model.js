@@ -46,7 +46,7 @@ export function buildGame(state) {
   const lastRoll = view.recent_rolls.at(-1);
   const hasPuck = game === "craps";
   const pointNumbers = areas
-    .filter((area) => hasPuck && area.name.startsWith("place "))
+    .filter((area) => hasPuck && area.name.startsWith(view.match ? "buy " : "place "))
     .map((area) => area.number);
   const outcomes = outcomesOf(view.recent_rolls, pointNumbers, point);
   return {
@@ -66,6 +66,7 @@ export function buildGame(state) {
     staysReady: Boolean(me?.stays_ready),
     sitsOut: Boolean(me?.sits_out),
     isRemoved: Boolean(me?.removed) || (isOwner && next.removed_by.length > 0),
+    mayModerate: isOwner && Boolean(me?.votes) && !me.removed && !me.cheated && !view.ended,
     isReplaced: view.players.some((player) => player.replaces.includes(view.me)),
     hasPuck,
     rolling: view.session >= 0 && !view.betting && !view.ended,

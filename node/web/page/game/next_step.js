@@ -59,9 +59,13 @@ export function nextStep(game, ui) {
   if (game.waitingFor.length && game.isLeftBehind) return ["leftBehind"];
   if (game.waitingFor.length) return ["paused", { name: formatNames(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
-  if (!game.isSeated) return ["sit", { count: game.stack }];
+  if (game.view.paused_by && game.mayModerate) return ["resume"];
+  if (!game.isSeated) return ["sit", { caption: stackText(game) }];
   return bettingStep(game, ui);
 }
+
+/** A match shows a score instead. @param {Game} game */
+const stackText = ({ view, stack }) => (view.match ? "" : t("table.stackIs", { count: stack }));
 
 /**
  * Like `nextStep`, for a seated player while betting is open.
@@ -73,9 +77,8 @@ export function nextStep(game, ui) {
 function bettingStep(game, { chip, hasBetSinceRoll }) {
   const myBets = game.displayedBets;
   const hasBets = Object.keys(myBets).length > 0;
-  const playerPicks = game.isSimple;
   /** @param {string} name */
-  const stake = (name) => (playerPicks ? 0 : suggestedStake(game, name, chip));
+  const stake = (name) => suggestedStake(game, name, chip);
   const canBet = canAffordBet(game);
   const isShort =
     !canBet ||
@@ -95,10 +98,7 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
   const declineStep = game.may_pass_dice ? "passDice" : game.isReady ? stayStep : "ready";
   const skipStep = isShooter ? isRollAllowed && "rollAnyway" : declineStep;
 
-  if (playerPicks && game.shooter?.me && !isShooter)
-    return [game.point ? "pickToRoll" : "pickSide", {}, skipStep];
-  if (playerPicks && !hasBets && !isShooter && !game.isReady) return ["pickBet", {}, skipStep];
-  const repeatable = playerPicks ? [] : repeatableBets(game);
+  const repeatable = repeatableBets(game);
   if ((game.decision || !game.hasPuck) && !hasBetSinceRoll && repeatable.length) {
     // A list of bets would be cut off, and hide what the tap costs.
     const n = repeatable.reduce((total, [, chips]) => total + chips, 0);
@@ -153,24 +153,24 @@ function matchRollStep(game) {
  */
 function matchStep(game, shouldPick) {
   const { view, shooter } = game;
+  const name = shooter?.name;
   if (view.match?.is_quick && view.roll_allowed_ms) {
-    const s = Math.ceil(msUntil(view.roll_allowed_ms) / 1000);
-    if (s > 0) return [shooter?.me ? "quickMine" : "quick", { s }];
-    return shooter?.me ? ["rollAnyway"] : ["quickDue", { name: shooter?.name }];
+    if (!isBettingTimeUp(game)) return [shooter?.me ? "rollsNextMine" : "rollsNext", { name }];
+    return shooter?.me ? ["rollAnyway"] : ["rollsNow", { name }];
   }
   if (shooter?.me) {
     const rollStep = matchRollStep(game);
     if (shouldPick) return [view.roll_allowed_ms ? "pickOrRoll" : "pickToRoll", {}, rollStep];
     return [rollStep || "rollSoon", { caption: rollWaitText(game) }];
   }
-  if (game.isReady) return [shouldPick && !view.roll_allowed_ms ? "pickFirst" : "waiting"];
-  if (shouldPick) return ["pickBet", {}, "ready"];
-  return ["ready", { caption: shooter && t("table.isShooter", shooter) }];
+  if (!game.isReady) return shouldPick ? ["pickBet", {}, "skip"] : ["ready"];
+  if (!view.roll_allowed_ms) return [shouldPick ? "pickFirst" : "waiting"];
+  return shooter ? ["rollsNext", { name }] : ["waiting"];
 }
 
 // A tap that was meant for one of these steps is also right for the others.
 /** @type {NextStep[2][]} */
-const ROLL_STEPS = ["roll", "rollAnyway", "rollSoon", "mayRollSoon", "quickMine"];
+const ROLL_STEPS = ["roll", "rollAnyway", "rollSoon", "mayRollSoon", "rollsNextMine"];
 export const TAP_GUARD_MS = 500;
 
 /**

@@ -115,7 +115,7 @@ const NEXT_TABLE_MS = 5_000; // How long a node may take to open the next table.
 const IDEMPOTENT = ["ready", "roll"];
 
 // Receipt codes, as in node/game/receipts.py.
-const SHOOTER_NEEDS_BET = 20;
+
 const GAME_CODES = 100;
 
 /** The operations on their way to the table. Only this module writes it. */
@@ -187,13 +187,12 @@ async function sendTap() {
 }
 
 /**
- * Return the sentence for a refusal. The simple view replaces those that use the casino's words.
+ * Return the sentence for a refusal. A match replaces those that use the casino's words.
  *
  * @param {Result} result
  */
 function refusalText({ refused, code = 0 }) {
-  if (game.isSimple && code === SHOOTER_NEEDS_BET) return t("plain.refused.roll");
-  return game.isSimple && code >= GAME_CODES ? t("plain.refused.bet") : refused;
+  return game.view.match && code >= GAME_CODES ? t("plain.refused.bet") : refused;
 }
 
 /** @param {Promise<Result>[]} results */

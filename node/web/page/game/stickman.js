@@ -25,7 +25,7 @@ export function statusOf(game) {
   const amounts = game.rolling || game.connectionError ? [] : Object.values(game.winnings);
   const net = total(amounts);
   const resultKey = net > 0 ? "table.hint.won" : net ? "table.hint.lost" : "table.hint.even";
-  const result = amounts.length ? t(resultKey, { n: Math.abs(net) }) : "";
+  const result = amounts.length ? t(resultKey, { n: Math.abs(net) }) : tieText(game);
   const key = noticeKey(game);
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
   if (game.isTapWaiting && !key && !game.rolling)
@@ -43,6 +43,12 @@ export function statusOf(game) {
   }
   const hidesResult = game.view.paused || game.connectionError || isHeldUp(game);
   return { headline, result: hidesResult ? "" : result, hint, net, isCall: !key };
+}
+
+/** Say so if the last roll of a match has returned the viewer's bet. @param {Game} game */
+function tieText({ view, recentRolls, rolling, hasBetSinceRoll }) {
+  const hasTied = recentRolls.at(-1)?.payouts.some(({ player }) => player === view.me);
+  return view.match && hasTied && !rolling && !hasBetSinceRoll ? t("plain.tie") : "";
 }
 
 /** @param {Game} game */
@@ -93,19 +99,19 @@ function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, gameI
   return state.lastCall.rolls === rolls;
 }
 
-/** Return true if the screen is for people who know no craps. @param {Game} game */
-export const usesPlainWords = (game) => game.isSimple || (isBigScreen && Boolean(game.view.match));
-
 /**
- * Return what the dice on the stage mean in plain words, or "" while they are out.
+ * Return what the dice on the stage mean in a match's plain words, or else its first question.
  *
  * @param {Game} game
  */
-function meaningOf({ rolling, earlyRoll, recentRolls, point }) {
-  const roll = rolling ? earlyRoll : recentRolls.at(-1);
-  if (!roll) return rolling ? "" : t("plain.firstRoll");
-  const isKnown = point || roll.outcome !== "number";
-  return isKnown ? t(`plain.meanings.${roll.outcome}`, { n: total(roll.dice), point }) : "";
+function meaningOf({ rolling, earlyRoll, recentRolls, point, shooter, names }) {
+  const last = recentRolls.at(-1);
+  const roll = rolling ? earlyRoll : last;
+  if (!roll && rolling) return t("table.diceOut");
+  if (!roll || (!point && roll.outcome === "number"))
+    return shooter ? t("plain.firstRoll", shooter) : t("table.hint.placeBets");
+  const name = (rolling ? shooter?.name : names[last?.shooter ?? -1]) ?? t("plain.theShooter");
+  return t(`plain.meanings.${roll.outcome}`, { n: total(roll.dice), point, name });
 }
 
 /** @param {Game} game */
@@ -114,8 +120,7 @@ const hasShooterTimedOut = (game) => game.shooterChange?.reason === "timedOut";
 /** @param {Game} game */
 function callOf(game) {
   if (isLastCall(game)) return t(game.hasPuck ? "table.lastCall.hand" : "table.lastCall.roll");
-  if (usesPlainWords(game))
-    return meaningOf(game) || (game.rolling ? t("table.diceOut") : t("plain.firstRoll"));
+  if (game.view.match) return meaningOf(game);
   return stickmanCall({
     ...game,
     lastRoll: game.recentRolls.at(-1),
@@ -130,7 +135,7 @@ function callOf(game) {
  * @param {Game} game
  */
 function needsBetToRejoin(game) {
-  const isPlaying = (game.isSimple || game.view.match) && Object.keys(game.displayedBets).length;
+  const isPlaying = game.view.match && Object.keys(game.displayedBets).length;
   return game.sitsOut && !isPlaying && canAffordBet(game);
 }
 
@@ -152,14 +157,13 @@ function hintOf(game, result) {
     const { reason, previous } = game.shooterChange;
     return t(`table.shooterChange.${reason}.${previous.me ? "me" : "other"}`, previous);
   }
-  if (game.point && !usesPlainWords(game)) {
+  if (game.view.match) return ""; // The cards and the buttons name the shooter.
+  if (game.point) {
     const lineBet = game.myBets.pass ? "pass" : game.myBets.dont && "dontPass";
     if (lineBet && !result) return t(`table.hint.${lineBet}`, values);
     if (game.recentRolls.at(-1)?.outcome !== "pointSet") return t("table.hint.point", values);
   }
   if (!shooter) return t("table.hint.placeBets");
-  if (usesPlainWords(game))
-    return t(shooter.me ? "plain.shooter.me" : "plain.shooter.other", values);
   return t(shooter.me ? "table.hint.hasDiceMe" : "table.hint.hasDice", values);
 }
 

@@ -14,10 +14,7 @@ import { $, h } from "../ui/dom.js";
 export const hasLeft = () => sessionStorage.getItem("left") === game.gameId;
 
 /** Return true if the viewer has a vote on admissions, removals, pauses and the end. */
-export function mayModerate() {
-  const me = game.view.players[game.view.me];
-  return isOwner && Boolean(me?.votes) && !me.removed && !me.cheated && !game.view.ended;
-}
+export const mayModerate = () => game.mayModerate;
 
 /**
  * POST to the owner's API. Resolves to the reply, or shows the error and resolves to null.

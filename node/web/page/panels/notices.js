@@ -1,6 +1,5 @@
 /** @file Notices that appear on every screen: join requests, votes, and the node's warnings. */
 
-import { op, submit } from "../game/operations.js";
 import { formatList, formatNames, memberName, nodeText } from "../lib/format.js";
 import { game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
@@ -126,17 +125,6 @@ function* allNotices() {
   yield* seatQuestions(view);
   if (!actions.mayModerate()) return;
   yield* view.motions.map(motionNotice);
-  if (game.view.paused_by) {
-    const name = memberName(game.view.paused_by);
-    const isMe = game.view.paused_by === game.myName;
-    const resume = () => submit([op.setPaused(false)]);
-    yield {
-      key: "paused",
-      subject: isMe ? t("panels.notices.you") : name,
-      text: isMe ? t("panels.notices.youPaused") : t("panels.notices.paused", { name }),
-      accept: [t("panels.players.resume"), resume],
-    };
-  }
 }
 
 /** @param {Notice} notice */

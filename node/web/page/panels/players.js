@@ -39,7 +39,14 @@ const state = {
   found: { error: "" },
   foundFor: "", // The request and the state of the table to which `found` belongs.
   isSearching: false,
+  /** @type {() => Child} */
+  trustButton: () => null,
 };
+
+/** Supply the button that says who makes the dice of a match. @param {() => Child} render */
+export function setTrustButton(render) {
+  state.trustButton = render;
+}
 
 /** Ask for the page of players if it is outdated. Only one request is open at a time. */
 async function search() {
@@ -238,6 +245,7 @@ export const screenControls = () =>
 function tableControls() {
   const isLocked = game.view.locked;
   return [
+    game.view.match && !app?.practice && control("link", t("bar.invite"), openInvite, true),
     mayModerate() && [
       (isLocked || !app?.practice) &&
         control("lock", isLocked ? t("panels.players.unlock") : t("panels.players.lock"), () =>
@@ -269,6 +277,7 @@ function playersSheet() {
     h(
       "div.player-lists",
       { tabindex: 0 },
+      game.view.match && state.trustButton(),
       addressList(game.view.addresses, mayModerate() ? votesNeeded() : t("panels.confirm.noVote")),
       game.isCrowd && searchControls(state.query, state.found.total ?? 0, notice),
       h("ul.roster", rows),

@@ -18,7 +18,7 @@ import { decode } from "./cbor.js";
 const OVER_MAXIMUM = { code: "bet_combination_over_limit", values: {} };
 const CRAPS = 1;
 const PARAMS_FIELD = 6; // In the descriptor.
-const [VIG_EXACT, VIG_UP] = [0, 3];
+const [VIG_EXACT, VIG_DOWN, VIG_UP] = [0, 1, 3];
 const STAKE_PER_VIG = 3; // The vig is at most a quarter of stake plus vig (R22).
 /** @type {Record<string, string>} Line odds have the unit of these odds on the point. */
 const NUMBERED_ODDS = { odds: "odds", lay: "layodds" };
@@ -67,7 +67,7 @@ function rulesOf(choice) {
 }
 
 /**
- * Return `options` with the limits of a match's hand whose stake is `factor` minimums (R33).
+ * Return `options` for a match's hand whose stake is `factor` minimums. It has no vig (R33).
  *
  * @param {Options} options
  * @param {number} factor
@@ -78,7 +78,7 @@ function withRaisedLimits(options, factor) {
     const [minimum, maximum] = options[name];
     return [name, [1, MATCH.stakesMax].map((n) => Math.min(n * factor * minimum, maximum))];
   });
-  return { ...options, ...Object.fromEntries(raised) };
+  return { ...options, ...Object.fromEntries(raised), vig_rounding: VIG_DOWN, vig_minimum: 0 };
 }
 
 /**
@@ -187,7 +187,7 @@ export function withVerifiedBets(state, descriptor) {
   const areas = state.betting_areas.map((area) =>
     verifiedArea(area, bets, options, ownStake(view, area.name), point),
   );
-  // The stake sets the value of the chips.
+  // The stake sets the amount on the cards.
   const match = factor && view.match ? { ...view.match, stake: options.line[0] } : null;
   return withSeatCombinations({ ...state, view: { ...view, match }, game, betting_areas: areas });
 }

@@ -1,6 +1,6 @@
 /** @file Draws all players' chips on one betting area. */
 
-import { trayChips } from "../../game/amounts.js";
+import { TRAY_CHIPS } from "../../game/amounts.js";
 import { betting, selectChip } from "../../game/betting.js";
 import { chips as formatChips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
@@ -157,17 +157,14 @@ export const describeStakes = (stakes) =>
       isPending && t("table.pending"),
     ]);
 
-const MATCH_COLORS = [5, 25, 100]; // A match's chips look like the chips with these values.
-
 /** Return the chip selector. @param {boolean} isDisabled */
 export function chipTray(isDisabled, name = "chip") {
-  /** @param {number} n @param {number} index */
-  const chipOption = (n, index) => {
+  /** @param {number} n */
+  const chipOption = (n) => {
     const radio = { type: "radio", name, value: n, checked: n === betting.chip };
     const input = h("input", { ...radio, onchange: () => selectChip(n) });
-    const color = game.view.match ? MATCH_COLORS[index] : n;
-    return h(`label.chip c${color}`, input, h("span.centered", n));
+    return h(`label.chip c${n}`, input, h("span.centered", n));
   };
-  const options = trayChips(game).map(chipOption);
+  const options = TRAY_CHIPS.map(chipOption);
   return h("fieldset.tray", { inert: isDisabled, "aria-label": t("table.chipValue") }, options);
 }

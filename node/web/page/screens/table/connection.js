@@ -29,7 +29,7 @@ import { t } from "../../texts/catalog.js";
 import { closeSheet, toast } from "../../ui/dialog.js";
 import { $, patch } from "../../ui/dom.js";
 import { includesBlock } from "../../verify/lineage.js";
-import { smallScreen, wideScreen } from "./felt.js";
+import { roomyScreen, smallScreen, wideScreen } from "./felt.js";
 import { state } from "./state.js";
 
 const { connection } = state;
@@ -83,7 +83,7 @@ function leaveTable(before) {
  */
 export function connect({ comesFromLobby, onGuestUpdate }) {
   connection.shouldSit ||= !isTableScreen && (comesFromLobby || app.practice);
-  for (const size of [smallScreen, wideScreen])
+  for (const size of [smallScreen, roomyScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
   patch($("headline"), t("table.status.loading.title"));
   patch($("hint"));

@@ -10,7 +10,7 @@ import { hasText, inEnglish, t } from "../../texts/catalog.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
 import { bettors, chipRow, describeStakes, stakesOn } from "./chips.js";
-import { outlookStrip, standingLine } from "./outlook.js";
+import { outlookStrip } from "./outlook.js";
 
 const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
 const BETS_WITH_PAYS_LABEL = [...MAIN_BETS, "odds", "lay"];
@@ -27,6 +27,8 @@ const BIG_SCREEN_OTHER_BETS = 3;
 const BIG_SCREEN_GROUP_BETS = 16;
 
 export const wideScreen = matchMedia("(min-width: 1160px)");
+/** A player's window that has room for the race of a match. As in cards.css. */
+export const roomyScreen = matchMedia("(min-width: 700px) and (min-height: 550px)");
 export const smallScreen = matchMedia("(max-width: 359px), (max-height: 739px)");
 
 /**
@@ -379,7 +381,7 @@ export function drawFelt(onMoreBets) {
   patch(
     $("felt"),
     (game.hasPuck ? crapsLayout : groupLayout)(onMoreBets),
-    game.hasPuck && !isBigScreen && [outlookStrip(game), game.view.match && standingLine(game)],
+    game.hasPuck && !isBigScreen && outlookStrip(game),
   );
   patch($("side"), game.hasPuck && wideScreen.matches && !isBigScreen && sideGroups());
 }

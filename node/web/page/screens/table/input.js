@@ -1,6 +1,6 @@
 /** @file Handles taps, long presses and keys on the betting areas, and the shooter's swipe. */
 
-import { roomOn, roundStake, trayChips } from "../../game/amounts.js";
+import { roomOn, roundStake, TRAY_CHIPS } from "../../game/amounts.js";
 import { closedReason } from "../../game/bets.js";
 import {
   betting,
@@ -144,8 +144,7 @@ document.addEventListener("keydown", (event) => {
   if (event.key in ARROW_KEYS) {
     nearestBet(/** @type {Element} */ (event.target), ARROW_KEYS[event.key])?.focus();
     event.preventDefault();
-  } else if (/^[1-5]$/.test(event.key))
-    selectChip(trayChips(game)[Number(event.key) - 1] ?? betting.chip);
+  } else if (/^[1-5]$/.test(event.key)) selectChip(TRAY_CHIPS[Number(event.key) - 1]);
   else if (event.key === "u") onToolButton("undo");
   else if (name && event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
 });

@@ -1,32 +1,68 @@
-/** @file A match on the big screen: the rules, the announcements, the race and the finale. */
+/** @file A match on a large screen: the rules, the announcements, the race and the finale. */
 
+import { isHeldUp } from "../../game/model.js";
 import { formatList } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { hasControls } from "../../lib/viewer.js";
+import { msUntil } from "../../net/clock.js";
 import { howToPlay } from "../../panels/help.js";
 import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
 import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { avatar } from "../../ui/player.js";
-import { hasLeader, layOutRace, nameTag, race, raceRows } from "./race.js";
+import { hasLeader, layOutRace, nameTag, netOn, race, raceRows, soleLeader } from "./race.js";
 import { state } from "./state.js";
 
 /** @import { RaceRow } from "./race.js" */
 /** @typedef {Api<"MatchView">} Match */
 
-/** Draw a match in place of the felt and the list of players. @param {Match} match */
+// The least size for which match_board.css is written.
+const BOARD_WIDTH_PX = 860;
+const BOARD_HEIGHT_PX = 600;
+
+/** Draw a match in place of the big screen's felt and list of players. @param {Match} match */
 export function drawMatchBoard(match) {
   patch($("progress"), progress(match), !match.is_over && [shooterCard(), crowdSplit()]);
   // A ranking would give away the podium.
   if (match.is_over) return patch($("felt"), h("h2.suspense", t("race.over")));
+  drawBoard($("felt"), match, h("p.prompt", promptText(match)));
+}
+
+/** Draw a match beside a player's cards, or nothing. @param {Match | false} match */
+export function drawSideBoard(match) {
+  if (match && !match.is_over) drawBoard($("side"), match);
+  else patch($("side"));
+}
+
+new ResizeObserver(([{ contentRect: size }]) => {
+  const zoom = Math.min(size.width / BOARD_WIDTH_PX, size.height / BOARD_HEIGHT_PX);
+  $("side").style.setProperty("--zoom", String(zoom || 1));
+}).observe($("side"));
+
+/** @param {HTMLElement} parent @param {Match} match @param {Child} [prompt] */
+function drawBoard(parent, match, prompt) {
   const rows = raceRows();
   announceChanges(match, rows);
   const count = game.totals.players - rows.filter(({ slot }) => slot >= 0).length;
   const more = count > 0 && h("p.unlisted", t("race.more", { count }));
-  if (!game.view.rolls && !rows[0]?.place) return patch($("felt"), introduction(rows), more);
+  if (!game.view.rolls && !rows[0]?.place)
+    return patch(parent, h("div.board vbox", introduction(rows), more, prompt));
   const heading = h("header", leadHeading(rows), h("p", h("i.stripes"), t("race.nextRoll")));
-  patch($("felt"), h("div", { role: "status" }, banner(match)), heading, race(rows), more);
+  const status = h("div", { role: "status" }, banner(match, rows));
+  patch(parent, h("div.board vbox", status, heading, race(rows), more, prompt));
   layOutRace(rows, match.stake);
+}
+
+/** Return what the players have to do for the next roll. @param {Match} match */
+function promptText({ is_quick: isQuick }) {
+  const { view, shooter, rolling } = game;
+  if (rolling || view.paused_by || game.connectionError || isHeldUp(game)) return "";
+  if (!shooter) return t("race.prompt.join");
+  if (isQuick) return t("race.prompt.quick");
+  if (!view.roll_allowed_ms || view.paused) return t("race.prompt.bet");
+  const isAwaited = game.totals.betting > Number(!shooter.ready) || !view.rolls;
+  const isBetting = isAwaited && msUntil(view.roll_allowed_ms) > 0;
+  return isBetting ? t("race.prompt.done") : t("race.prompt.roll", shooter);
 }
 
 /**
@@ -36,11 +72,10 @@ export function drawMatchBoard(match) {
  * @param {RaceRow[]} rows
  */
 function announceChanges({ hand, hands }, rows) {
-  const [first, second] = rows;
   const { gameId, view, finale } = game;
   const before = state.match.shown;
   const isSameGame = before.gameId === gameId;
-  const leader = hasLeader(rows) && second?.place !== 1 ? first.slot : -1;
+  const leader = soleLeader(rows)?.slot ?? -1;
   if (isSameGame && before.rolls === view.rolls && before.leader === leader) return;
   const isNewLeader = isSameGame && leader !== -1 && leader !== before.leader;
   state.match.shown = { gameId, rolls: view.rolls, hand, leader, isNewLeader };
@@ -51,7 +86,8 @@ function announceChanges({ hand, hands }, rows) {
 }
 
 /** @param {Match} match */
-const handName = (match) => t(match.hand === match.hands ? "race.lastHand" : "race.hand", match);
+export const handName = (match) =>
+  t(match.hand === match.hands ? "race.lastHand" : "race.hand", match);
 
 /** @param {Match} match */
 function progress(match) {
@@ -62,7 +98,7 @@ function progress(match) {
 }
 
 function shooterCard() {
-  const { shooter, shooterChange, point } = game;
+  const { shooter, point } = game;
   if (!shooter) return null;
   return h(
     "div.shooter-card vbox",
@@ -73,8 +109,6 @@ function shooterCard() {
       point > 0 && h("p.centered", h("small", t("race.target")), h("b", point)),
     ),
     h("strong", t("race.shooter", shooter)),
-    shooterChange?.reason === "timedOut" &&
-      h("small.why", t("race.timedOut", shooterChange.previous)),
   );
 }
 
@@ -116,16 +150,53 @@ function leadHeading(rows) {
     : h("h2", t("race.leads", values));
 }
 
-/** Return the finale, or announce a hand until its first roll. @param {Match} match */
-function banner(match) {
-  if (game.finale.length) return h("ul.finale", game.finale.map(endingCard));
+/**
+ * Return the finale, or announce a hand until its first roll.
+ *
+ * @param {Match} match
+ * @param {RaceRow[]} rows
+ */
+function banner(match, rows) {
+  if (game.finale.length) return h("ul.finale", finaleCards(rows));
   if (game.decision !== "sevenOut") return null;
   const detail = t(match.hand === match.hands ? "race.lastHandRule" : "race.newHand", match);
-  return h(
-    "div.announcement hbox",
-    h("h2", handName(match)),
-    h("p.vbox", game.shooter && h("strong", t("race.shooter", game.shooter)), detail),
-  );
+  return h("div.announcement hbox", h("h2", handName(match)), h("strong", detail));
+}
+
+/** Return who wins on each total or, if it is one player, the next contest. @param {RaceRow[]} rows */
+function finaleCards(rows) {
+  const { finale } = game;
+  const [name] = finale[0].winners;
+  if (!finale.every(({ winners }) => winners.length === 1 && winners[0] === name))
+    return finale.map(endingCard);
+  keepUntranslated(name);
+  const isSafe = finale.every((ending) => ending.is_out_of_reach);
+  const contest = closestContest(rows.filter((row) => row.place && row.name !== name));
+  /** @param {string} caption @param {string} text */
+  const card = (caption, text) => h("li.hbox", h("p.vbox", caption, h("strong", text)));
+  return [
+    card(t(isSafe ? "race.outOfReach" : "race.withinReach"), t("race.winsEitherWay", { name })),
+    contest && card(t("race.closest"), t("race.contest", contest)),
+  ];
+}
+
+/**
+ * Return the two neighbors whom the last roll would leave closest, or in either order.
+ *
+ * @param {RaceRow[]} rows
+ */
+function closestContest(rows) {
+  const pairs = rows.slice(1).map((behind, index) => {
+    const ahead = rows[index];
+    const n = ahead.net - behind.net;
+    const gaps = game.finale.map(
+      ({ total }) => n + netOn(ahead.slot, total) - netOn(behind.slot, total),
+    );
+    const isOpen = gaps[0] * gaps[1] < 0;
+    const distance = isOpen ? 0 : Math.min(...gaps.map(Math.abs));
+    return { names: formatList([ahead.name, behind.name]), n, distance };
+  });
+  return pairs.sort((a, b) => a.distance - b.distance)[0];
 }
 
 /** @param {Game["finale"][number]} ending */

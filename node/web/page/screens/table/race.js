@@ -1,7 +1,8 @@
-/** @file The race on the big screen: a bar for each player, and what the next roll can change. */
+/** @file The race of a match: a bar for each player, and what the next roll can change. */
 
 import { LISTED_MAX, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
+import { total } from "../../lib/total.js";
 import { hasText, t } from "../../texts/catalog.js";
 import { $, h } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
@@ -13,31 +14,26 @@ import { state } from "./state.js";
 
 const LOWEST_TOTAL = 2;
 const TOTALS_BY_CHANCE = [7, 6, 8, 5, 9, 4, 10, 3, 11, 2, 12];
+/** @type {Record<string, number>} The bets with the shooter, and those against. */
+const SIDES = { pass: 1, buy: 1, dont: -1, lay: -1 };
 const CROWD_ROWS = 12;
 const TALL_ROWS_MAX = 4;
 const SCALE_STAKES_MIN = 5; // A small lead must look small.
 const OVERTAKE_MS = 700;
 
-/**
- * Return a player's best and worst result on the next roll, each with its likeliest total.
- *
- * @param {number} slot
- */
-function extremesOf(slot) {
-  const results = TOTALS_BY_CHANCE.map((total) => ({
-    total,
-    net: game.needs[slot]?.[total - LOWEST_TOTAL] ?? 0,
-  }));
-  return {
-    best: results.reduce((a, b) => (b.net > a.net ? b : a)),
-    worst: results.reduce((a, b) => (b.net < a.net ? b : a)),
-  };
-}
+/** Return what a total of the next roll wins. @param {number} slot @param {number} n */
+export const netOn = (slot, n) => game.needs[slot]?.[n - LOWEST_TOTAL] ?? 0;
+
+/** Return a player's best result on the next roll, with its likeliest total. @param {number} slot */
+const bestOf = (slot) =>
+  TOTALS_BY_CHANCE.map((n) => ({ total: n, net: netOn(slot, n) })).reduce((a, b) =>
+    b.net > a.net ? b : a,
+  );
 
 /** Return the players to show, the leader first. `place` is 0 for a player without a rank. */
 export function raceRows() {
   const players = game.view.players
-    .map((player, slot) => ({ ...player, slot, ...extremesOf(slot) }))
+    .map((player, slot) => ({ ...player, slot, best: bestOf(slot) }))
     .filter((player) => !(player.removed || player.is_table))
     .sort((a, b) => Number(b.is_ranked) - Number(a.is_ranked) || b.net - a.net)
     .slice(0, game.isCrowd ? CROWD_ROWS : LISTED_MAX);
@@ -55,6 +51,9 @@ export function raceRows() {
 export const hasLeader = ([first, ...others]) =>
   Boolean(first?.place) && !others.some(({ net, bets }) => bets.length && net > first.net);
 
+/** Return the player who leads alone, if there is one. @param {RaceRow[]} rows */
+export const soleLeader = (rows) => (hasLeader(rows) && rows[1]?.place !== 1 ? rows[0] : null);
+
 /** Return a player's avatar and name, marked if they shoot or are done. @param {RaceRow} row */
 export const nameTag = ({ name, color, slot, ready }) =>
   h(
@@ -67,16 +66,26 @@ export const nameTag = ({ name, color, slot, ready }) =>
       h("i.up", { role: "img", "aria-label": t("race.done") }, "✓"),
   );
 
-/** Describe a player's best and worst result on the next roll. @param {RaceRow} row */
-function nextRollResults({ slot, best, worst }) {
-  if (!best.net && !worst.net) {
-    const status = game.players.find(({ index }) => index === slot)?.status ?? "watching";
-    const key = `race.absent.${status}`;
-    return h("small", t(hasText(key) ? key : "race.nothingRiding"));
-  }
-  /** @param {RaceRow["best"]} result */
-  const text = ({ net, total }) => t("race.riding", { net: signed(net), total });
-  return [h("span", best.net > 0 && text(best)), h("span.down", worst.net < 0 && text(worst))];
+/** Return the card on which a player has more chips than on the opposite one. @param {RaceRow} row */
+function sideOf({ bets }) {
+  const balance = total(bets.map(({ name, stake }) => stake * (SIDES[name.split(" ")[0]] ?? 0)));
+  const hasSides = bets.some(({ name }) => name !== "field");
+  if (!balance) return h("b.side", t(hasSides ? "race.sides.both" : "plain.bets.field.title"));
+  const [withKey, againstKey] = game.point
+    ? ["plain.bets.buy.title", "plain.bets.lay.title"]
+    : ["race.sides.with", "race.sides.against"];
+  const style = balance > 0 ? "with" : "against";
+  return h(`b.side ${style}`, t(balance > 0 ? withKey : againstKey, { n: game.point }));
+}
+
+/** Return a player's side and best result on the next roll, or why they rest. @param {RaceRow} row */
+function riding(row) {
+  const { slot, best, bets } = row;
+  const gain = t("race.riding", { net: signed(best.net), total: best.total });
+  if (bets.length) return [best.net > 0 && h("span", gain), sideOf(row)];
+  const status = game.players.find(({ index }) => index === slot)?.status ?? "watching";
+  const key = `race.absent.${status}`;
+  return hasText(key) && h("small", t(key));
 }
 
 /** Return the race. Call `layOutRace` once it is drawn. @param {RaceRow[]} rows */
@@ -88,11 +97,8 @@ export function race(rows) {
       { id: `racer-${row.slot}`, "data-seat": row.slot },
       h("b.race-place", row.place || "–"),
       nameTag(row),
-      h(
-        "div.track",
-        row.place ? [h("b", signed(row.net)), h("i")] : h("small", t("race.unranked")),
-      ),
-      h("p.riding", nextRollResults(row)),
+      h("div.track", row.place > 0 && [h("b", signed(row.net)), h("i")]),
+      h("p.riding", riding(row)),
     );
   });
   return h(rows.length > TALL_ROWS_MAX ? "ol.vbox" : "ol.vbox tall", { id: "race" }, items);

@@ -15,14 +15,12 @@ import { op, submit } from "../../game/operations.js";
 import { countdownOf } from "../../game/stickman.js";
 import { chips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
-import { howToPlay } from "../../panels/help.js";
 import { openStalled } from "../../panels/next_game.js";
 import { t } from "../../texts/catalog.js";
-import { openSheet } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { openMyBets } from "./bet_sheets.js";
+import { openTakeBack, removableBets } from "./cards.js";
 import { chipTray } from "./chips.js";
-import { openTakeBack, switchView } from "./simple.js";
 import { dial, hidesResult, showThrow } from "./stage.js";
 import { state } from "./state.js";
 
@@ -57,7 +55,8 @@ const suggestedBet = (name) => () => placeBet(name, suggestedStake(game, name, b
 const throwDice = (aim) => showThrow(game, submit([op.roll()]), aim);
 
 /**
- * What a tap does at each step that prompts for one. At any other, the button is only outlined.
+ * What a tap does at each step that prompts for one. At any other, the button is only outlined,
+ * and in a match it is a line of text.
  *
  * @type {Partial<Record<Step, (aim: number) => unknown>>}
  */
@@ -70,6 +69,8 @@ const PROMPTED_ACTIONS = {
   repeat: repeatBets,
   rebuy: () => submit([op.rebuy()]),
   ready: () => submit([op.ready()]),
+  skip: () => submit([op.ready()]),
+  resume: () => submit([op.setPaused(false)]),
   stayReady: () => submit([op.stayReady(true)]),
   waitForMe: () => submit([op.stayReady(false)]),
   roll: throwDice,
@@ -84,12 +85,6 @@ const ACTIONS = {
   tool: () => selectTool(null),
 };
 
-const openHelp = () =>
-  openSheet(() => [
-    t("plain.help.title"),
-    howToPlay(game.pointNumbers.includes(11), game.view.match?.hands),
-  ]);
-
 /** @param {boolean} inert Whether betting is blocked. */
 function toolButtons(inert) {
   /** @param {string} name */
@@ -99,18 +94,34 @@ function toolButtons(inert) {
     const isPressed = TOOLS.includes(name) && String(betting.tool === name);
     return h("button", { id: `tool-${name}`, "aria-pressed": isPressed, inert, onclick }, text);
   };
-  const otherView = t(game.isSimple ? "plain.views.full" : "plain.views.simple");
-  // The switch comes first in both views, so that it keeps its element and the focus.
+  return ["undo", "repeat", ...TOOLS].map(toolButton);
+}
+
+/**
+ * Return the stack, the chips and the tools of the full table.
+ *
+ * @param {boolean} isBlocked Whether betting is blocked.
+ */
+function stackAndTools(isBlocked) {
+  const { available, inPlay } = rail.myChips;
+  const note = inPlay ? t("table.inPlay", { n: inPlay }) : t("table.chips", { count: available });
+  const stack = h("p", h("strong", chips(available)), h("span", note));
   return [
-    game.hasPuck && h("button", { id: "switch-view", onclick: switchView }, otherView),
-    game.isSimple && h("button", { id: "help", onclick: openHelp }, t("plain.help.title")),
-    game.isSimple
-      ? h("button", { id: "take-back", onclick: openTakeBack }, t("plain.takeBack.button"))
-      : ["undo", "repeat", ...TOOLS].map(toolButton),
+    h("div.stack hbox", stack, chipTray(isBlocked)),
+    h("div.tools wrapping", toolButtons(isBlocked)),
   ];
 }
 
+/** Return the button that leads to the viewer's bets, if there is anything to do with them. */
+function betsButton() {
+  if (!game.view.match)
+    return h("button.secondary", { id: "my-bets", onclick: openMyBets }, t("table.myBets.title"));
+  const button = { id: "take-back", onclick: openTakeBack };
+  return removableBets().length > 0 && h("button.secondary", button, t("plain.takeBack.button"));
+}
+
 export function drawRail() {
+  const isMatch = Boolean(game.view.match);
   const [step, values, secondaryStep] = nextStep(game, betting);
   rail.tapGuard = updateTapGuard(rail.tapGuard, [step, secondaryStep], rail.isHandlingTap);
   const guardMs = rail.tapGuard.enabledAt - performance.now();
@@ -123,17 +134,13 @@ export function drawRail() {
   const isBlocked = Boolean(blockedReason(game));
   /** @param {string} id @param {Step} key @param {string} style @param {...Child} content */
   const stepButton = (id, key, style, ...content) => {
+    if (isMatch && !(key in ACTIONS)) return h(`p.${id} ${style}`, { id }, content);
     const onclick = () => onStepButton(key);
     return h(`button.${id} ${style}`, { id, "aria-disabled": ariaDisabled, onclick }, content);
   };
   if (!hidesResult(game))
     rail.myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
-  const { available, inPlay } = rail.myChips;
-  const stackNote = inPlay
-    ? t("table.inPlay", { n: inPlay })
-    : t("table.chips", { count: available });
-  const stack = h("p", h("strong", chips(available)), h("span", stackNote));
-  const isBroke = step === "rebuy" && !available;
+  const isBroke = !isMatch && step === "rebuy" && !rail.myChips.available;
   const countdown = !isBlocked && !betting.tool && countdownOf(game);
   // Screen readers get the countdown from the status area.
   const ring =
@@ -145,15 +152,10 @@ export function drawRail() {
   patch(
     $("rail"),
     isBroke && h("div", h("h2", t("table.broke.title")), h("p", t("table.broke.hint"))),
-    !isBroke && [
-      h("div.stack hbox", stack, chipTray(isBlocked)),
-      h("div.tools wrapping", toolButtons(isBlocked)),
-    ],
+    !(isBroke || isMatch) && stackAndTools(isBlocked),
     h(
       "div.actions",
-      game.isSeated &&
-        !(isBroke || game.isSimple) &&
-        h("button.secondary", { id: "my-bets", onclick: openMyBets }, t("table.myBets.title")),
+      game.isSeated && !isBroke && betsButton(),
       secondaryStep && stepButton("secondary", secondaryStep, "", stepTexts(secondaryStep)[0]),
       stepButton("primary", step, style, h("strong", label), caption && h("span", hint), ring),
     ),

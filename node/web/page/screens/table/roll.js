@@ -209,7 +209,7 @@ function chipOn(name, color) {
  */
 function stackOf(player, myIndex) {
   /** @type {Found} */
-  const stack = player === myIndex ? document.querySelector("#rail .stack strong") : null;
+  const stack = player === myIndex ? document.querySelector("#rail .stack strong, .score b") : null;
   /** @type {Found} */
   const seat = document.querySelector(`:is(#race, #players) [data-seat="${player}"]`);
   return firstShown(stack, seat) ?? $("felt");

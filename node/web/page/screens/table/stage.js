@@ -2,7 +2,7 @@
 
 import { isHeldUp } from "../../game/model.js";
 import { handLength } from "../../game/rolls.js";
-import { countdownOf, statusOf, usesPlainWords } from "../../game/stickman.js";
+import { countdownOf, statusOf } from "../../game/stickman.js";
 import { formatList, nodeText } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { hasControls } from "../../lib/viewer.js";
@@ -186,7 +186,7 @@ function drawDice(game) {
   patch(
     $("dice"),
     dice.map((face, index) => die(face, `die-${shown.landed}-${index}`)),
-    heat > 0 && !usesPlainWords(game) && h("b.heat", t(hotKey, { count: hand })),
+    heat > 0 && !game.view.match && h("b.heat", t(hotKey, { count: hand })),
   );
   const blank = shown.isOut ? t("table.diceOut") : t("table.fairness.noRolls");
   $("dice").setAttribute("aria-label", roll ? formatList(dice) : blank);

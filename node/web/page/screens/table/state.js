@@ -39,7 +39,7 @@ export const state = {
 
   match: {
     /**
-     * What the big screen last showed. `leader` is a slot, or -1 if no one player leads.
+     * What the race last showed. `leader` is a slot, or -1 if no one player leads.
      *
      * @type {{gameId: ?string, rolls: number, hand: number, leader: number, isNewLeader: boolean}}
      */
@@ -71,13 +71,9 @@ export const state = {
     myChips: { available: 0, inPlay: 0 }, // As shown.
   },
 
-  simple: {
-    /**
-     * What the cards were last drawn with.
-     *
-     * @type {{prices: Stakes, chip: number, stake?: number}}
-     */
-    shown: { prices: {}, chip: 0 },
+  cards: {
+    /** @type {Stakes} The amounts that the cards were last drawn with. */
+    prices: {},
     /** @type {Timer} Runs while the cards ignore taps. */
     guardTimer: undefined,
   },

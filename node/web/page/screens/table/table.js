@@ -1,6 +1,6 @@
 /** @file The table screen: draws its parts from the game model. */
 
-import { betting, isKnownStake, isSinceRebuy, keepChipInTray } from "../../game/betting.js";
+import { betting, isKnownStake, isSinceRebuy } from "../../game/betting.js";
 import { cancelVerifiedRedraw } from "../../game/checks.js";
 import { onFeedback } from "../../game/feedback.js";
 import { withPendingBets } from "../../game/model.js";
@@ -13,9 +13,10 @@ import { openSheet, refreshSheet, toast } from "../../ui/dialog.js";
 import { $ } from "../../ui/dom.js";
 import { moreBetsSheet } from "./bet_sheets.js";
 import { drawBigScreen } from "./big_screen.js";
-import { drawFelt } from "./felt.js";
+import { drawCards } from "./cards.js";
+import { drawFelt, roomyScreen } from "./felt.js";
+import { drawSideBoard } from "./match_board.js";
 import { drawRail } from "./rail.js";
-import { drawSimpleView, showsSimpleView } from "./simple.js";
 import { drawStage, hidesResult } from "./stage.js";
 import { state } from "./state.js";
 import "./input.js";
@@ -35,8 +36,6 @@ export function updateModel() {
     const untilTickMs = Math.min(...remaining.map((ms) => ms % SECOND_MS));
     state.countdownTimer = setTimeout(redraw, untilTickMs + 1);
   }
-  game.isSimple = showsSimpleView();
-  keepChipInTray();
   game.displayedBets = withPendingBets(game, betting.pending);
   game.isTapWaiting = sending.waitingTaps > 0;
   game.hasBetSinceRoll = betting.hasBetSinceRoll;
@@ -49,12 +48,13 @@ export function updateModel() {
 
 export function drawTable() {
   document.body.dataset.tool = betting.tool ?? "";
-  $("seats").classList.toggle("awaits-podium", Boolean(game.view.match?.is_over));
+  const { match } = game.view;
+  $("table").classList.toggle("cards", Boolean(match) && !isBigScreen);
   drawStage(game);
-  if (!hidesResult(game) && !(isBigScreen && game.view.match)) {
-    $("table").classList.toggle("simple", game.isSimple);
-    if (game.isSimple) drawSimpleView();
-    else drawFelt(() => openSheet(moreBetsSheet));
+  if (!hidesResult(game) && !match) drawFelt(() => openSheet(moreBetsSheet));
+  if (!hidesResult(game) && match && !isBigScreen) {
+    drawCards(match);
+    drawSideBoard(roomyScreen.matches && match);
   }
   if (!isBigScreen) drawRail();
   else if (!hidesResult(game)) drawBigScreen();

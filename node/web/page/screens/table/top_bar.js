@@ -8,9 +8,10 @@ import { addOn } from "../../lib/add_on.js";
 import { formatNames, memberName, ownerName } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { bigScreenUrl, isOutside, isOwner } from "../../lib/viewer.js";
+import { howToPlay } from "../../panels/help.js";
 import { openInvite } from "../../panels/invite.js";
 import { urgentNotices } from "../../panels/notices.js";
-import { openPlayers } from "../../panels/players.js";
+import { openPlayers, setTrustButton } from "../../panels/players.js";
 import { t } from "../../texts/catalog.js";
 import { muteButton } from "../../ui/cues.js";
 import { openSheet } from "../../ui/dialog.js";
@@ -20,6 +21,7 @@ import { clockLine } from "./big_screen.js";
 import { failoverNotice } from "./connection.js";
 import { wideScreen } from "./felt.js";
 import { fairnessSection } from "./history.js";
+import { handName } from "./match_board.js";
 import { state } from "./state.js";
 
 /**
@@ -28,29 +30,22 @@ import { state } from "./state.js";
  * @param {State} latest
  */
 export function render({ app, game }) {
-  const [level, values] = trustLevel(game);
-  const invite = game.view.locked ? t("bar.locked") : t("bar.invite");
+  const { match } = game.view;
+  const [level] = trustLevel(game);
   const waiting = urgentNotices().length;
-  const tableLabel = `${`${game.view.table} ${clockText(game)}`.trim()}: ${invite}`;
   const playersLabel = waiting ? t("bar.waiting", { count: waiting }) : t("bar.players");
+  // Once a player of a match has bet, Invite and a calm badge are only in the players sheet.
+  const isPlaying = match && (game.rank > 0 || Object.keys(game.myBets).length > 0);
+  const isCalm = ["house", "unanimous", "quorum"].includes(level);
+  // The online count is stale while the page is disconnected, and means nothing among bots.
+  const isStale = game.connectionError || game.isCutOff || game.isInOtherTab || app.practice;
+  const hasTrust = game.verificationFailed || !(isStale || (isPlaying && isCalm));
   return [
-    h(
-      "button.table hbox",
-      { onclick: openInvite, "aria-label": tableLabel },
-      h("strong.title", game.view.table, clockLine(game)),
-      h("span", invite),
-    ),
-    // The online count is stale while the page is disconnected, and means nothing among bots.
-    (!(game.connectionError || game.isCutOff || game.isInOtherTab || app.practice) ||
-      game.verificationFailed) &&
-      h(
-        "button",
-        { id: "trust", class: `trust hbox ${level}`, onclick: () => openSheet(trustSheet) },
-        h("i.dot"),
-        h("span.on-wide", t(`bar.trust.${level}.long`, values)),
-        h("span.on-narrow", t(`bar.trust.${level}.short`, values)),
-      ),
+    match && (isPlaying || app.practice) ? h("p.table title", handName(match)) : inviteButton(),
+    hasTrust && trustButton(),
     wideScreen.matches && bigScreenButton(),
+    match &&
+      h("button.icon-button", { id: "help", onclick: openHelp, ...helpLabel() }, icon("info")),
     muteButton(),
     h(
       "button.icon-button",
@@ -60,6 +55,37 @@ export function render({ app, game }) {
     ),
   ];
 }
+
+function inviteButton() {
+  const invite = game.view.locked ? t("bar.locked") : t("bar.invite");
+  const label = `${`${game.view.table} ${clockText(game)}`.trim()}: ${invite}`;
+  return h(
+    "button.table hbox",
+    { onclick: openInvite, "aria-label": label },
+    h("strong.title", game.view.table, clockLine(game)),
+    h("span", invite),
+  );
+}
+
+function trustButton(id = "trust") {
+  const [level, values] = trustLevel(game);
+  return h(
+    "button",
+    { id, class: `trust hbox ${level}`, onclick: () => openSheet(trustSheet) },
+    h("i.dot"),
+    h("span.on-wide", t(`bar.trust.${level}.long`, values)),
+    h("span.on-narrow", t(`bar.trust.${level}.short`, values)),
+  );
+}
+
+setTrustButton(() => trustButton("table-trust"));
+
+const helpLabel = () => ({ "aria-label": t("plain.help.title"), title: t("plain.help.title") });
+const openHelp = () =>
+  openSheet(() => [
+    t("plain.help.title"),
+    howToPlay(game.pointNumbers.includes(11), game.view.match?.hands),
+  ]);
 
 function trustSheet() {
   const pageHost = ownerName(state.connection.pageHost);
