@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 
 from node.errors import OperatorError
+from node.game.params import decode_params
 from node.group.seating import NewTable
 from node.replica.names import name_key
 from node.results.report import ID_CHARS
@@ -49,7 +50,7 @@ def plan_table(
     results: ResultStore,
     *,
     is_new: bool,
-    keeps_stacks: bool,
+    keeps_stacks: bool | None,
 ) -> Table | NewTable:
     """Decide what `bitcraps host` opens: an unfinished table, or a lobby for a new one.
 
@@ -63,7 +64,8 @@ def plan_table(
         last: The last game of the group, if there is one.
         results: The host's results.
         is_new: Open the group's next game even if `last` is unfinished.
-        keeps_stacks: In a group's next game, players keep their last stacks.
+        keeps_stacks: In a group's next game, players keep their last stacks. With None they do,
+            unless it is a match.
 
     Raises:
         OperatorError: A setting is invalid, or differs from that of the unfinished game.
@@ -78,13 +80,15 @@ def plan_table(
                 f"your unfinished game {last.name!r} has different rules: leave them out to "
                 "rejoin it, or add --new-game"
             )
-        if not keeps_stacks:
+        if keeps_stacks is False:
             tell("Rejoining your unfinished game. For fresh stacks, add --new-game.")
         return last.unfinished_table
     if (previous := previous_params(last, results)) is not None:
         arguments = arguments.with_defaults(previous)
     params = arguments.encode(seats)
     arguments.check_sound(lambda text: tell(str(text)))
+    if keeps_stacks is None:
+        keeps_stacks = not decode_params(params).hands
     chips = "keep their stacks" if keeps_stacks else "start with the buy-in"
     tell(f"This is the next game of {last.name}. Returning players {chips}.")
     if previous is None:

@@ -81,8 +81,9 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
     "--new-game", is_flag=True, help="Open the group's next game, even if the last is unfinished."
 )
 @click.option(
-    "--keep-stacks/--fresh-stacks", default=True,
-    help="In a group's next game, players keep their last stacks (default) or get the buy-in.",
+    "--keep-stacks/--fresh-stacks", default=None,
+    help="In a group's next game, players keep their last stacks or get the buy-in. "
+    "By default they keep them, except for a match.",
 )  # fmt: skip
 @click.option("--qr", is_flag=True, help="Also show the invite as a QR code.")
 @table_options
@@ -95,7 +96,7 @@ def host(
     group: str | None,
     seats: int,
     new_game: bool,
-    keep_stacks: bool,
+    keep_stacks: bool | None,
     qr: bool,
     table_args: TableArguments,
     nickname: str | None,

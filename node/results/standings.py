@@ -311,6 +311,13 @@ class Standings(msgspec.Struct, frozen=True, kw_only=True):
     ranked: int
     omitted: Omitted | None = None
 
+    @property
+    def leaders(self) -> tuple[PlayerStanding, ...]:
+        """Those in first place of one game, or nobody if the chips on hold could change that."""
+        rows = self.players[: self.ranked]
+        close = tuple(row for row in rows if row.net + self.on_hold >= rows[0].net)
+        return () if self.on_hold and len(close) > 1 else close
+
 
 def _bettors(summaries: Sequence[Summary]) -> set[tuple[bytes, str]]:
     """Return the game and the `name_key` of each person that has placed a bet in it.
@@ -400,12 +407,10 @@ def winners(
     """
     names = []
     for tables in games:
-        totals = standings(tables)
-        rows = totals.players[: totals.ranked]
-        close = tuple(row.name for row in rows if row.net + totals.on_hold >= rows[0].net)
+        leaders = tuple(row.name for row in standings(tables).leaders)
         is_over = tables[-1].status == Status.ENDED or tables is not games[-1]
-        is_decided = len(_bettors(tables)) > 1 and (len(close) == 1 or not totals.on_hold)
-        names.append(close if is_over and is_decided and tables[0].game not in void else ())
+        has_winners = is_over and len(_bettors(tables)) > 1 and tables[0].game not in void
+        names.append(leaders if has_winners else ())
     return names
 
 

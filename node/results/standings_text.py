@@ -11,6 +11,7 @@ from node.errors import printable_line
 from node.results.people import KEY_CHARS
 from node.results.report import ID_CHARS, UNCOUNTED, ResultView, StandingsReport
 from node.results.standings import Standings
+from node.texts import some_names
 from node.time_format import local_time
 from node.views.columns import max_width, pad
 from node.views.wording import plural, signed
@@ -33,6 +34,8 @@ def standings_text(report: StandingsReport) -> str:
     lines = [f"{printable_line(result.name)} ({_STATUS_TEXTS[result.status]})"]
     if result.no_winner:
         lines.append(f"  This match has no winner: {_NO_WINNER_TEXTS[result.no_winner]}.")
+    elif result.status in {"ended", "superseded"} and (winner := _winner_text(report.game)):
+        lines.append(f"  {winner}")
     for table in report.tables:
         if table.result.state != "played":
             prefix = f"Table result {table.result.id}: " if len(report.tables) > 1 else ""
@@ -56,6 +59,15 @@ def standings_text(report: StandingsReport) -> str:
             f"Results that need confirmation: {waiting}. See `bitcraps standings --results`.",
         ]
     return "\n".join(lines) + "\n"
+
+
+def _winner_text(game: Standings) -> str:
+    """Return who has won a game that is over, or "" if it had no contest or is undecided."""
+    leaders = game.leaders if game.ranked > 1 else ()
+    if not leaders:
+        return ""
+    names, net = some_names([printable_line(row.name) for row in leaders]), signed(leaders[0].net)
+    return f"{names} wins with {net}." if len(leaders) == 1 else f"{names} tie with {net}."
 
 
 def results_text(report: StandingsReport) -> str:

@@ -116,6 +116,8 @@ class Terminal:
         async with self._node.watch(*VIEW_EVENTS) as events, trio.open_nursery() as nursery:
             self._view = await self._first_view()
             self._draw()
+            if self._view.ended:
+                self._show(standings_text(await self._node.call(GetStandings())))
             nursery.start_soon(self._follow, events)
             line = first
             while True:

@@ -17,6 +17,7 @@ from node.views.table import MotionView, SessionView, TableView
 from node.views.wording import as_sentence, plural
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
+MATCH_OVER = "The match is over. Type `new game` to play again."
 
 
 class QuitTexts(msgspec.Struct, frozen=True):
@@ -120,7 +121,7 @@ def lobby_advice(
 def leave_text(reply: LeaveReply) -> str:
     """Return the message that tells a player the outcome of their request to leave the table."""
     if reply.ended:
-        return "The game is over, and anyone who stays can `continue` at a new table."
+        return "The game is over, and anyone who stays can start a `new game`."
     if reply.handed_over:
         return "You have left the table, and it no longer needs your computer."
     return (

@@ -13,6 +13,7 @@ from node.game.rules import GameRules
 from node.replica.membership import conviction_text
 from node.terminal.status_text import (
     GAME_OVER,
+    MATCH_OVER,
     QUIT_DETACHES,
     removed_text,
     seat_questions,
@@ -153,7 +154,7 @@ def turn_text(view: TableView) -> str:
     if removers := view.next_game.removed_by:
         return removed_text(removers)
     if view.ended:
-        return GAME_OVER
+        return MATCH_OVER if view.match and view.match.is_over else GAME_OVER
     if view.quorum_shortfall:
         return waiting_text(view.quorum_shortfall, view.offline)
     if view.paused and (view.betting or view.session < 0):
