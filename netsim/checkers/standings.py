@@ -137,7 +137,11 @@ class CountedGame:
         elif shooter:  # A spectator's hand is left out, and another may take its place.
             earned["hot_hand"] = awards.get("hot_hand")
         placed = [row.name for row in self.shown.players if row.place]
-        due = {kind: award for kind, award in earned.items() if award and award[0] in placed}
+        due = {}
+        for kind, award in earned.items():
+            if award and award[0] in placed:
+                due[kind] = award
+                placed.remove(award[0])  # Nobody gets a second award.
         expect("the awards", awards, due)
 
     def _follow_rolls(self) -> tuple[list[Counter[str]], Counter[str]]:

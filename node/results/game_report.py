@@ -60,8 +60,8 @@ class GameCharts(msgspec.Struct, frozen=True, kw_only=True):
         dice: Each possible total, in ascending order. It is empty if there was no roll.
         longest_hand: The hand with the most rolls, or None if the game has no hands. Its `shooter`
             is a row.
-        awards: Those earned by players who have a place. With `gaps` there are none, as a missed
-            roll may beat them.
+        awards: The first one that each player with a place has earned. With `gaps` there are none,
+            as a missed roll may beat them.
     """
 
     rolls: int
@@ -107,7 +107,10 @@ def build_game_report(
     positions = course.sample_positions()
     started_ms = min((history.started_ms for history in seen if history.rolls), default=0)
     ended_ms = max(table.result.time_ms for table in standings.tables)
-    awards = (award for award in course.awards() if standings.game.players[award.row].place)
+    awards: dict[int, Award] = {}
+    for award in course.awards():
+        if standings.game.players[award.row].place:
+            awards.setdefault(award.row, award)
     charts = GameCharts(
         rolls=course.rolls,
         duration_ms=max(ended_ms - started_ms, 0) if course.rolls else 0,
@@ -117,7 +120,7 @@ def build_game_report(
         gaps=tuple(dict.fromkeys(course.gaps)),
         dice=_dice_totals(seen) if course.rolls else (),
         longest_hand=course.longest_hand,
-        awards=() if course.gaps else tuple(awards),
+        awards=() if course.gaps else tuple(awards.values()),
     )
     return GameReport(standings=standings, owner=seen[-1].owner, charts=charts)
 

@@ -96,7 +96,7 @@ def test_game_with_three_dice_has_sixteen_totals_and_no_longest_hand() -> None:
     assert charts.longest_hand is None
 
 
-def test_awards_name_the_biggest_win_the_comeback_and_the_hot_hand() -> None:
+def test_awards_name_the_biggest_win_and_the_hot_hand_but_nobody_twice() -> None:
     game, history = craps_game().open_session(0, 1, game=CRAPS), GameHistory()
     game.bet(0, CrapsBet.PASS, 10)
     game.bet(1, CrapsBet.FIELD, 20)
@@ -104,11 +104,22 @@ def test_awards_name_the_biggest_win_the_comeback_and_the_hot_hand() -> None:
     game.bet(1, CrapsBet.FIELD, 50)
     for _ in range(5):
         roll(game, history, 4, 5)
-    earned = Award("biggest_win", 0, 50), Award("comeback", 0, 20)
+    earned = (Award("biggest_win", 0, 50),)  # Her comeback would be a second award.
     assert charts_of(history, 6, anna=0, bob=30).awards == earned, "the hand has made no point"
     roll(game, history, 3, 3)
     assert charts_of(history, 7, anna=10, bob=30).awards == (*earned, Award("hot_hand", 1, 7))
     assert charts_of(history, 8, anna=10, bob=30).awards == (), "a roll may be missing"
+
+
+def test_comeback_is_the_deepest_loss_that_ended_in_a_profit() -> None:
+    game, history = craps_game().open_session(0, 1, game=CRAPS), GameHistory()
+    game.bet(0, CrapsBet.PASS, 10)
+    game.bet(1, CrapsBet.FIELD, 20)
+    roll(game, history, 3, 3)
+    game.bet(0, CrapsBet.FIELD, 50)
+    game.bet(1, CrapsBet.FIELD, 50)
+    roll(game, history, 4, 5)
+    assert charts_of(history, 2, anna=50, bob=30).awards == (Award("comeback", 1, 20),)
 
 
 def test_tied_win_short_hand_and_recovery_without_a_profit_earn_nothing() -> None:
