@@ -39,6 +39,7 @@ class Consents:
     Attributes:
         signed: The click with which the node has signed each table that continues a game.
         may_discard: A click since the node's last table has accepted that its rolls are discarded.
+        onlookers: The guests who have long been looking at this computer's podium.
     """
 
     def __init__(self, name: str) -> None:
@@ -50,11 +51,26 @@ class Consents:
         self._unsigned: list[Founding] = []
         self.signed: dict[Descriptor, Founding] = {}
         self.may_discard = False
+        self.onlookers: set[str] = set()
+        self._taps: dict[str, bool] = {}  # By guest: whether the next game keeps the stacks.
 
     def found(self, click: Founding) -> None:
         """Record that the player agrees to found a table."""
         self._foundings.append(click)
         self._unsigned.append(click)
+
+    def tap(self, guest: str, *, keeps_stacks: bool = False) -> None:
+        """Record that a guest's phone offers Start or Again, and that the guest taps it."""
+        self._taps[guest] = keeps_stacks
+
+    def _is_asked_by_phones(self, descriptor: Descriptor) -> bool:
+        """Return True if guests can have started this table for a computer that is their table."""
+        is_sole_table = [member.nickname for member in descriptor.members] == [
+            f"{self._name} (table)"
+        ]
+        in_favor = {name for name, keeps in self._taps.items() if keeps == descriptor.keeps_stacks}
+        is_majority = len(in_favor) > len(self.onlookers - in_favor)
+        return is_sole_table and is_majority and not descriptor.continues
 
     def sign(self, descriptor: Descriptor) -> None:
         """Use up the click for a table that continues a game, or raise `InvariantViolationError`.
@@ -92,12 +108,13 @@ class Consents:
         founders = [member.nickname for member in descriptor.members]
         unused = self._foundings[self._first_unused :]
         is_invited = any(name in present for name in self._followed)
+        is_asked, self._taps = self._is_asked_by_phones(descriptor), {}
         self._first_unused, self._followed = len(self._foundings), []
         self._unsigned, self.may_discard = [], False
         if is_return or self._name not in map(person_of, founders):
             return is_invited
         clicks = self._foundings if is_invited else unused
-        return _covers(clicks, descriptor)
+        return is_asked or _covers(clicks, descriptor)
 
 
 def _covers(clicks: Sequence[Founding], descriptor: Descriptor) -> bool:

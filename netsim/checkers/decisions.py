@@ -23,13 +23,16 @@ class Fact(enum.Enum):
     PHONES = "phones are served"
     NO_PHONES = "phones are not served"
     IS_TABLE = "the computer is used as the table"
+    OWNER_STARTS = "phones may not start a game"
     CONFIRMED = "the result {} is confirmed"
     REJECTED = "the result of table {} is rejected"
     DELETED = "the game {} is deleted"
     PLAYING = "the app returns to its game when it starts"
 
 
-_FOR_ALL_GROUPS = Fact.CONFIRMED, Fact.REJECTED, Fact.DELETED, Fact.PLAYING
+_FOR_ALL_GROUPS = (
+    Fact.IS_TABLE, Fact.OWNER_STARTS, Fact.CONFIRMED, Fact.REJECTED, Fact.DELETED, Fact.PLAYING,
+)  # fmt: skip
 
 
 class Decision(msgspec.Struct, frozen=True):

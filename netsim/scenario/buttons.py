@@ -7,6 +7,8 @@ USUAL_BUTTONS: Mapping[str, str] = {
     "join": "Open a friend's link.",
     "ready": "Agree to play in another host's lobby.",
     "start": "Press Start now, as the host of a lobby.",
+    "start-by-phone": "Tap Start now on the first phone, at a computer that is the table.",
+    "again": "Tap Again on a phone, on the podium of such a computer.",
     "approve": "Let an applicant in.",
     "allow-phones": "Start to serve phones.",
     "resume": "Return from Home to an unfinished game.",
@@ -33,6 +35,7 @@ USUAL_BUTTONS: Mapping[str, str] = {
 WHIMS: Mapping[str, str] = {
     "join-nearby": "Ask for a seat at a nearby table, without its link.",
     "use-as-table": "Make the host's computer the table, which takes no seat.",
+    "phone-start": "Forbid or allow that phones start a game.",
     "leave-lobby": "Go back to Home before the game starts.",
     "cancel": "Withdraw the agreement to a table.",
     "hurry": "Press Continue before the screen suggests it, or wait for nobody to agree.",

@@ -260,13 +260,12 @@ class Home(OwnerPage):
             )
         self._require_home()
         last = find_group(self._games, request.group) if request.group else None
-        last_name = last.name_of(self._node.keys.identity.public_key) if last else ""
         plan = NewTable(
             name=name, params=params, advertises=True,
             internet=InternetOptions(enabled=request.internet),
             group=last.group if last else None, previous=last.chain_id if last else b"",
             keeps_stacks=last is not None and request.keep_stacks,
-            is_table=last_name.endswith(TABLE_MARK),
+            is_table=load_app_settings(self._data_dir).is_table,
         )  # fmt: skip
         self._node.host(config, plan)
         has_network = bool(local_addresses())  # Otherwise the lobby says that phones need one.

@@ -177,12 +177,24 @@ def _hosted_lobby(caller: Owner) -> HostedLobby:
 
 @ROUTES.add("POST /app/use-as-table", body=ALL_FIELDS)
 class UseAsTable(Request, frozen=True):
-    """In the hosted lobby, make this computer the table, or a player again."""
+    """In the hosted lobby, make this computer the table, or a player again. Later ones too."""
 
     on: bool
 
     async def handle(self, caller: Owner) -> None:
         _hosted_lobby(caller).use_as_table(is_table=self.on)
+
+
+@ROUTES.add("POST /app/phone-start", body=ALL_FIELDS)
+class LetPhonesStart(Request, frozen=True):
+    """Choose whether phones may start games while this computer is the table, from now on."""
+
+    on: bool
+
+    async def handle(self, caller: Owner) -> None:
+        place = await caller.node.place()
+        place.group.let_phones_start(allows=self.on)
+        place.step()
 
 
 class DoctorReply(msgspec.Struct, frozen=True):

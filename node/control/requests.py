@@ -396,9 +396,10 @@ class NextGame(Request, frozen=True):
     starts, `chain` changes in the table view (`GET /table`).
 
     Attributes:
-        action: `continue` agrees to play on (in a new game with the same stacks if this one is
-            over; it is refused while `next_game.is_roll_held`), `new` proposes a new
-            game, `start` starts without the players who have not agreed, and `cancel` withdraws the
+        action: `continue` agrees to play on (in a new game if this one is over, which keeps the
+            stacks unless it was a finished match; it is refused while `next_game.is_roll_held`),
+            `new` proposes a new game,
+            `start` starts without the players who have not agreed, and `cancel` withdraws the
             agreement. If the table view has an `offer` to join another table, `continue` asks for a
             seat there, and `cancel` declines it unless there is an agreement to withdraw.
             `reconsider` brings a declined offer back.

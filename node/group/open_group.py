@@ -14,7 +14,7 @@ import math
 import os
 import time
 from abc import ABC, abstractmethod
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from itertools import chain
 
 import msgspec
@@ -26,6 +26,7 @@ from node.clock import monotonic_ms, wall_clock_ms
 from node.errors import ErrorCode, OperatorError
 from node.game.registry import validate_params
 from node.group.addresses import SEATS_PER_ADDRESS, load_addresses
+from node.group.auto_start import AutoStart, Occasion
 from node.group.copy_warnings import CopyWarnings
 from node.group.credentials import Codes
 from node.group.desk import Approves, Desk, Venue
@@ -54,9 +55,10 @@ from node.network.site_link import site_link
 from node.proofs.checkpoint import Checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.genesis import NONCE_BYTES, Join, lobby_id_of
-from node.replica.names import normalize_name
+from node.replica.names import TABLE_MARK, normalize_name
 from node.results.result_store import ResultStore
 from node.runtime.events import EventDispatcher, GroupChanged
+from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
 from node.storage.internet import (
     NO_OPTIONS,
@@ -68,7 +70,7 @@ from node.storage.internet import (
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of, sign_join
 from node.texts import Text
-from node.views.lobby import AddressState, Agreement
+from node.views.lobby import AddressState, Agreement, PhoneStart
 from node.watched import Watched
 from transport.base import Counters, LinkFault
 from transport.link import NO_CHAIN
@@ -130,6 +132,8 @@ class OpenGroup:
         roster: The devices that the player has approved or removed. Change it with `set_roster`.
         desk: The queue of join requests.
         serves_phones: Whether phones can join through this node. See `serve_phones`.
+        connected_phones: Returns the identity keys of the phones that have a live socket here.
+        phones_may_start: Whether the player lets phones start a game. See `let_phones_start`.
         peers: The links to the other computers.
         place: The lobby or table that the node is at or is joining, or None at first.
         copy_warnings: The warnings that two computers have the same keys.
@@ -155,6 +159,8 @@ class OpenGroup:
         addresses = load_addresses(player.data_dir.addresses(group_id), player.seats_per_address)
         self.desk = Desk(player.approves, addresses)
         self.serves_phones = False
+        self.connected_phones: Callable[[], Collection[bytes]] = tuple
+        self.phones_may_start = load_app_settings(player.data_dir).phones_may_start
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
         self._woken = trio.Event()
@@ -286,6 +292,11 @@ class OpenGroup:
         self.serves_phones &= allows
         self.events.publish(GroupChanged())
 
+    def let_phones_start(self, *, allows: bool) -> None:
+        """Store whether phones may start a game at this computer. Raises `OperatorError`."""
+        update_app_settings(self.player.data_dir, phones_may_start=allows)
+        self.phones_may_start = allows
+
     def let_back(self, name: str) -> None:
         """Undo the removal of the person `name`, so that they can ask for a seat again.
 
@@ -354,6 +365,7 @@ class Place(ABC):
             self._take_seat,
             lambda: self.next_table is not None,
         )
+        self._auto_start: AutoStart | None = None
         self._downloads = Downloads()
         self._rules_check = RulesCheck(checked_params, self.step)
         self._counters = Counters()  # Those of the place's link handshakes.
@@ -642,6 +654,40 @@ class Place(ABC):
         log.info("moving to another table id=%s", table.chain_id.hex())
         self.next_table = table
         self.group.wake()
+
+    # The click that a table makes for its owner.
+
+    def tap_start(self, start_id: str, key: bytes, signature: bytes) -> PhoneStart:
+        """Count a phone's tap on Start or Again. Raises `OperatorError` as `AutoStart.tap` does."""
+        if self._auto_start is None or self.next_table is not None:
+            raise OperatorError(Text("offer_changed"))
+        if self._auto_start.tap(start_id, key, signature):
+            self.group.wake()
+        return self._auto_start.view
+
+    def _is_party_table(self, venue: Venue) -> bool:
+        """Return True if this computer is the table of a party that only its Wi-Fi can reach."""
+        is_public = self.group.public_url or self.group.remote_link
+        is_table = self._own.member.nickname.endswith(TABLE_MARK)
+        return is_table and not (is_public or venue.membership.is_hall)
+
+    def _start_for_phones(self, occasion: Occasion | None, terms: Terms) -> PhoneStart | None:
+        """Click for the owner if the phones have asked for that. Return what the screens show.
+
+        Call this in each step, with None if no phone could start a table now.
+        """
+        group, now_ms = self.group, monotonic_ms()
+        if occasion is None or self._lobby.click is not None or not group.phones_may_start:
+            self._auto_start = None
+            return None if occasion is None or self._lobby.click else PhoneStart()
+        start = self._auto_start or AutoStart(os.urandom(NONCE_BYTES), occasion, now_ms)
+        start.observe(occasion, group.connected_phones(), now_ms)
+        self._auto_start = start
+        if start.is_due(now_ms):
+            # The owner has not seen this screen, so the click admits and recognizes nobody new.
+            screen = replace(self._screen(), phones=tuple(occasion.phones), new=())
+            self._press(screen, terms, is_proposal=True)
+        return start.view
 
     # Steps.
 

@@ -18,6 +18,7 @@ from typing_extensions import override
 from consensus.protocol.validators import faults_tolerated
 from node.errors import OperatorError, trying_to
 from node.game.params import decode_params, encode_params
+from node.group.auto_start import Occasion
 from node.group.copy_warnings import COPY_FOUND
 from node.group.desk import Venue
 from node.group.lobby import (
@@ -34,6 +35,7 @@ from node.group.open_group import LocalPlayer, OpenGroup, Place
 from node.group.peers import Peer
 from node.group.presence import Computer, Presence, Room, SignedRequest, Terms, presence_frame
 from node.group.request_queue import DeskRequest, Standing
+from node.group.roster import Entry
 from node.network import mdns
 from node.network.adapter import hosting_warning
 from node.network.address_book import AddressEntry, load_address_book
@@ -155,13 +157,15 @@ class HostedLobby(Place):
     def use_as_table(self, *, is_table: bool) -> None:
         """Make this computer the table, which frees its owner's name for a phone, or a player.
 
-        Raises `OperatorError` if the game is starting, or if an arrival has the name that it needs.
+        The app's later lobbies start with the same choice. Raises `OperatorError` if the game is
+        starting, if an arrival has the name that it needs, or if the choice cannot be stored.
         """
         name = self._own_name(is_table=is_table)
         if self._lobby.click is not None:
             raise OperatorError(Text("game_is_starting"))
         if any(name_key(other.applicant.nickname) == name_key(name) for other in self._arrivals):
             raise OperatorError(Text("here_on_other_device", {"name": name}))
+        update_app_settings(self.group.player.data_dir, is_table=is_table)
         self._set_name(name)
         self.step()
 
@@ -302,6 +306,7 @@ class HostedLobby(Place):
             computers = screen.computers
             without = [c.identity for c in computers if c.member.nickname in self.agreement.without]
             self._press(screen, self._terms, without, is_proposal=True)
+        phone_start = self._start_for_phones(self._occasion(venue), self._terms)
         self._room = room_of(screen, situation, self._terms, self._plan.seats)
         arrivals = [group.desk.view(venue, request) for request in self._arrivals]
         players = (
@@ -317,8 +322,16 @@ class HostedLobby(Place):
             requests=tuple(group.desk.view(venue, request) for request in self._uninvited),
             addresses=self.reception.addresses(), asks_for_hall=self.reception.asks_for_hall(),
             warning=self._relay_warning or self.reception.version_text or bluetooth_warning,
+            phone_start=phone_start,
         )  # fmt: skip
         self._show(lobby, "")
+
+    def _occasion(self, venue: Venue) -> Occasion | None:
+        """Return the phones that could start this lobby's game, or None if only the host can."""
+        if not self._is_party_table(venue) or not all(r.applicant.guest for r in self._arrivals):
+            return None
+        approved = (r for r in self._arrivals if self.group.desk.approves_unasked(venue, r))
+        return Occasion(phones=[Entry.of(r.applicant) for r in approved], is_podium=False)
 
     @override
     def _presence_for(self, peer: Peer, presence: Presence) -> Presence:

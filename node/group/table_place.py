@@ -19,6 +19,7 @@ from node import system
 from node.errors import NoTableError, OperatorError, trying_to
 from node.game.params import decode_params, encode_params
 from node.game.receipts import receipt_text
+from node.group.auto_start import Occasion
 from node.group.desk import Venue
 from node.group.downloads import chunk_for
 from node.group.lobby import (
@@ -390,10 +391,21 @@ class TablePlace(Place):
         return self._terms_by_hall[self._membership.is_hall]
 
     def _terms_to_play_on(self, *, is_roll_held: bool) -> Terms:
-        """Return the terms of Continue: a new game with the same stacks, if this one is over."""
+        """Return the terms of Continue, which starts a new game if this one is over.
+
+        That game keeps the stacks, unless it follows a finished match.
+        """
         if is_roll_held or self._is_game_over:
-            return replace(self._same_terms, keeps_stacks=1, continues=b"")
+            keeps_stacks = int(not self._is_match_finished)
+            return replace(self._same_terms, keeps_stacks=keeps_stacks, continues=b"")
         return self._same_terms
+
+    @property
+    def _is_match_finished(self) -> bool:
+        """True if this game is a match that has been played to its end, here or by the others."""
+        game = self._runtime.replica.final.game
+        is_over = bool(game.params.hands) and game.clock.is_over(game.params)
+        return is_over or self.group.results.counts_finished_match(self._chain_id)
 
     @property
     def _is_game_over(self) -> bool:
@@ -705,10 +717,27 @@ class TablePlace(Place):
         self.offer_text = self._other_tables.failure if self.offer is None else self.offer.text
         is_stopped = self._is_stopped
         self.next_game = self._describe(situation) if is_stopped else NextGameView()
+        next_match = replace(self._same_terms, keeps_stacks=0, continues=b"")
+        if phone_start := self._start_for_phones(self._occasion(situation), next_match):
+            self.next_game = replace(self.next_game, phone_start=phone_start)
         self._exchange.set_live_table(b"" if is_stopped else self._chain_id)
         if (shown := self._shown()) != self._published:
             self._published = shown
             self.group.events.publish(GroupChanged())
+
+    def _occasion(self, situation: Situation) -> Occasion | None:
+        """Return the phones that could start the next match, or None if only the owner can.
+
+        A next match would undo the owner's End game or lock.
+        """
+        membership = self._membership
+        if not (membership.has_ended and self._is_match_finished) or membership.is_locked:
+            return None
+        computers = sum(not membership.is_removed(slot) for slot in membership.computer_slots)
+        is_sole = computers == 1 and not (situation.peers or self.offer)
+        if not (is_sole and self._is_party_table(self.venue())):
+            return None
+        return Occasion(phones=self.phones(), is_podium=True)
 
     def _shown(self) -> tuple[object, ...]:
         """Return what the player sees about the next game, peers' versions and admission.

@@ -57,8 +57,8 @@ def _other_changes(old: GameParams, new: GameParams) -> list[str]:
 def rule_settings(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
     """Return a table's settings as lines for players to read, such as `Max odds: 3-4-5x`.
 
-    The lines give the game, the buy-in and every rule that has an effect. The bank's size is left out, because it may
-    be reduced automatically when a stopped game continues at a new table.
+    The lines give the game, the buy-in and every rule that has an effect. The bank's size is left
+    out, because it may be reduced when a stopped game continues at a new table.
     """
     settings = _labeled_settings(params, rules, keeps_ignored=False)
     return (*settings, *_other_changes(GameParams(), params))

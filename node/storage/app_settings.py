@@ -32,6 +32,8 @@ class AppSettings(Record, frozen=True):
         bluetooth: True if the player has turned on the app's Bluetooth switch.
         guest_network: The interface whose address the player has chosen for the QR code, or "".
         forgeable_url: The public address whose proxy lets clients choose their address, or "".
+        is_table: True if the lobbies that the app opens use this computer as the table.
+        phones_may_start: False if the player does not let phones start a game at that table.
     """
 
     port: Port = 0
@@ -45,6 +47,8 @@ class AppSettings(Record, frozen=True):
     bluetooth: bool = False
     guest_network: str = ""
     forgeable_url: str = ""
+    is_table: bool = False
+    phones_may_start: bool = True
 
 
 def load_app_settings(data_dir: DataDir) -> AppSettings:

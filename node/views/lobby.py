@@ -99,6 +99,22 @@ class Agreement(msgspec.Struct, frozen=True, kw_only=True):
     without: tuple[str, ...] = ()
 
 
+class PhoneStart(msgspec.Struct, frozen=True, kw_only=True):
+    """How far the phones are from starting a table, in a lobby or on a podium (PROTOCOL 15.4).
+
+    Attributes:
+        id: What a tap names and signs, or "" if the owner does not let phones start.
+        starter: In a lobby, the one player who can start, or "" while there is none.
+        tapped: The connected players who have tapped.
+        missing: How many more must tap. With 0, the table is about to start.
+    """
+
+    id: str = ""
+    starter: str = ""
+    tapped: tuple[str, ...] = ()
+    missing: int = 1
+
+
 class LobbyPlayer(msgspec.Struct, frozen=True):
     """A player in a lobby.
 
@@ -127,6 +143,7 @@ class LobbyView(msgspec.Struct, frozen=True, kw_only=True):
         addresses: On the host's side, the addresses that phones share, or that it keeps out.
         asks_for_hall: A phone has found all seats taken, and the host should decide on a hall.
         warning: A problem with the relays, the players' versions or Bluetooth; or "".
+        phone_start: None unless this computer is the sole table of a party on its Wi-Fi.
     """
 
     table: str
@@ -141,3 +158,4 @@ class LobbyView(msgspec.Struct, frozen=True, kw_only=True):
     addresses: tuple[AddressView, ...] = ()
     asks_for_hall: bool = False
     warning: Wording = ""
+    phone_start: PhoneStart | None = None

@@ -9,7 +9,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.texts import Text, Wording, join_names
-from node.views.lobby import Agreement
+from node.views.lobby import Agreement, PhoneStart
 
 _WAIT_OR_END = (
     "Wait, or type `new game keep` to end this game early and start a new one with the same "
@@ -75,6 +75,7 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         is_checking: The node is computing the house edges of unusual rules, and `text` says so.
         text: What the node's owner should know or type now, as sentences, or "".
         is_seating: The node has just moved here, and is taking a seat for the viewer.
+        phone_start: None unless phones could start the next match.
     """
 
     is_possible: bool = False
@@ -95,6 +96,7 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
     is_checking: bool = False
     text: str = ""
     is_seating: bool = False
+    phone_start: PhoneStart | None = None
 
     @property
     def offer_ends_game(self) -> bool:

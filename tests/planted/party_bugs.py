@@ -5,6 +5,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
+from node.group.auto_start import AutoStart
 from node.group.desk import Venue
 from node.group.open_group import Place
 from node.results import standings
@@ -35,6 +36,14 @@ table.guests = [0, 0, 0]
 workload.think = "2s"
 liveness.podiums = 3
 limits.small_screens = true
+""",
+    "sofa": f"""{_PARTY}
+duration = "150s"
+nodes.count = 1
+table.lobby = true
+table.guests = [0, 0]
+workload.think = "4s"
+workload.whims = ["use-as-table"]
 """,
     "long-wait": """
 tier = "node"
@@ -110,6 +119,19 @@ def _pong_ignored(patcher: Patcher) -> None:
 def _cancel_ignored(patcher: Patcher) -> None:
     """Cancel leaves the agreement to the next game in force."""
     patcher.patch(Place, "cancel", Place.step)
+
+
+@bug("minority-starts", rule="consent", scenario="sofa", seeds=6)
+def _minority_starts(patcher: Patcher) -> None:
+    """One tap on Again starts the next match, however many players are connected."""
+    is_due = AutoStart.is_due
+
+    def ignore_the_others(self: AutoStart, now_ms: int) -> bool:
+        if self._tapped:
+            self._seen_ms = dict.fromkeys(self._tapped, now_ms)
+        return is_due(self, now_ms)
+
+    patcher.patch(AutoStart, "is_due", ignore_the_others)
 
 
 @bug("pipeline-forgotten", rule="raised", scenario="two-power-cuts", seeds=3)

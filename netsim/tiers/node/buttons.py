@@ -23,7 +23,7 @@ from node.results.report import ResultView
 from node.settings.new_table import request_for
 from node.settings.table_rules import inherited_rules
 from node.texts import Text, Wording
-from node.views.lobby import JoinRequestView
+from node.views.lobby import JoinRequestView, PhoneStart
 from node.views.next_game import OfferView
 from node.views.table import PlayerView, TableView
 from node.web.api import operations as named, requests as web
@@ -76,7 +76,7 @@ def new_table(scenario: s.Scenario, nickname: str, group: str) -> Press:
         form, nickname=nickname, group=group, internet=bool(scenario.relays.count),
         rules=form.rules | {name: value for name, _, value in changed},
     )  # fmt: skip
-    decides = [Decision(Fact.NO_PHONES, holds=None), Decision(Fact.IS_TABLE, holds=None)]
+    decides = [Decision(Fact.NO_PHONES, holds=None)]
     return Press("new-table", "New table", app.CreateTable(form), decides)
 
 
@@ -181,8 +181,18 @@ def lobby_whims(lobby: LobbyState) -> Whims:
     if len(lobby.players) > 1 and not lobby.agreement.has_agreed:
         request = app.UseAsTable(on=not lobby.is_table)
         decides = [Decision(Fact.IS_TABLE, holds=request.on)]
-        probability = RARELY if lobby.is_table else 2 * SOMETIMES
+        usually = 1 / 2 if len(lobby.agreement.computers) == 1 else 2 * SOMETIMES
+        probability = RARELY if lobby.is_table else usually
         yield probability, Press("use-as-table", "Use as the table", request, decides)
+    yield from _phone_start_whims(lobby.phone_start)
+
+
+def _phone_start_whims(start: PhoneStart | None) -> Whims:
+    if start is not None:
+        request = app.LetPhonesStart(on=not start.id)
+        decides = [Decision(Fact.OWNER_STARTS, holds=not request.on)]
+        probability = OFTEN if request.on else SOMETIMES
+        yield probability, Press("phone-start", "Let phones start games", request, decides)
 
 
 def _request_whims(requests: Sequence[JoinRequestView]) -> Whims:
@@ -196,6 +206,7 @@ def prompt_whims(view: TableView, rng: random.Random) -> Whims:
     if game.is_possible and is_waiting and not (view.offer or game.disputed or game.must_confirm):
         press = agree(view, game.waiting_for if game.has_agreed else (), rng)
         yield OFTEN, replace(press, button="hurry", variants=(press.button, *press.variants))
+    yield from _phone_start_whims(game.phone_start)
     if view.own.votes:
         yield from _request_whims(view.join_requests)
     if game.has_agreed:

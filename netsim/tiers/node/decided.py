@@ -18,7 +18,7 @@ from node.control.requests import DecideRequest, GetStandings, RemovePlayer, Rem
 from node.game.params import JoinRule
 from node.results.report import UNCOUNTED, ResultView, StandingsReport
 from node.storage.table_file import params_of
-from node.views.lobby import JoinRequestView
+from node.views.lobby import JoinRequestView, PhoneStart
 from node.views.table import TableView
 from node.web.api.requests import OperationResult
 from node.web.state.app_state import AppState
@@ -115,11 +115,10 @@ class DecisionWatch:
         for game in (game for group in screen.groups for game in group.games):
             decisions.check(Fact.DELETED, game.id, shown=False)
         if (lobby := screen.lobby) is not None:
-            if lobby.group != decisions.group:
-                decisions.group = lobby.group
-                decisions.allow(Decision(Fact.IS_TABLE))
+            decisions.group = lobby.group
             if not self._party.tables.by_chain:  # Only a click in a lobby leads to the first table.
                 self._agreements = [each for each in self._agreements if each != _NO_AGREEMENT]
+            self._see_phone_start(lobby.phone_start)
             decisions.check_list(Fact.REMOVED, lobby.removed_names)
             if lobby.is_host:
                 decisions.check(Fact.IS_TABLE, shown=lobby.is_table)
@@ -133,6 +132,7 @@ class DecisionWatch:
         decisions.check(Fact.ENDED_LINK, secret_of(link), shown=False)
         if table is not self._table:
             self._see_new_table(table)
+        self._see_phone_start(view.next_game.phone_start)
         is_serving = view.own.name in dict(view.guest_servers)
         if self._lasts("serving", holds=is_serving):
             decisions.check(Fact.NO_PHONES, shown=False)
@@ -141,6 +141,12 @@ class DecisionWatch:
         self._see_requests(view.join_requests, link)
         self._check_roster()
         self._check_question(view, table)
+
+    def _see_phone_start(self, start: PhoneStart | None) -> None:
+        if start is not None:
+            self.decisions.check(Fact.OWNER_STARTS, shown=not start.id)
+            if start.id:  # The phones may be faster than the player's own click.
+                self._agreements.append(_NO_AGREEMENT)
 
     def _check_question(self, view: TableView, table: ObservedTable) -> None:
         """Check that a node does not suggest Continue for a short absence."""

@@ -7,7 +7,7 @@ from typing import cast
 import msgspec
 import trio
 
-from netsim.checkers.decisions import Fact
+from netsim.checkers.decisions import Decision, Fact
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.cluster.players import Behavior
 from netsim.model.distributions import US_PER_S
@@ -45,6 +45,10 @@ STRANDED_SECONDS_MAX = 20
 """How long a phone may stay with a computer that cannot serve it, if one of its fallbacks can."""
 IMPOSTOR_SECONDS_MAX = 4
 """How long a stranger asks under a guest's name, which becomes free if the guest is removed."""
+ONLOOKER_SECONDS = 6
+"""After this long with a podium on its screen, a phone certainly counts as connected."""
+RELUCTANT_PROBABILITY = 1 / 3
+"""The probability that a guest does not tap Again on a podium."""
 
 
 class _Seat(msgspec.Struct, frozen=True):
@@ -94,6 +98,7 @@ class PhoneGuest:
                 self._page = nursery.cancel_scope
                 nursery.start_soon(self._screen.run, phone)
                 nursery.start_soon(self._watch_service, phone)
+                nursery.start_soon(self._start_games, phone)
                 await self._play(phone)
                 qr_code = self.friend.qr_code.value
                 nursery.cancel_scope.cancel()
@@ -111,6 +116,61 @@ class PhoneGuest:
                 return
             if party.is_playing and not party.is_distracted(self.host):
                 await self._take_turn(phone)
+
+    async def _start_games(self, phone: Phone) -> None:
+        """Tap Start or Again when the screen offers it, and tell the checker who looks on."""
+        party, rng = self._party, self._behavior.rng
+        consents = party.tables.hosts.consents[self.friend.computer.index]
+        podium, looks, is_reluctant = None, 0, False
+        try:
+            while True:
+                await trio.sleep(LOOK_SECONDS)
+                is_seated = phone.document and phone.view["me"] >= 0 and not phone.has_failed_over
+                start = phone.view["next_game"].get("phone_start") if is_seated else None
+                if not (start and start["id"]) or self._is_removed(phone):
+                    podium = None
+                    consents.onlookers.discard(self.name)
+                    await self._tap_start(phone)
+                    continue
+                if podium != (shown := (start["id"], phone.browser.sockets_ended)):
+                    podium, looks, is_reluctant = shown, 0, rng.random() < RELUCTANT_PROBABILITY
+                    consents.onlookers.discard(self.name)
+                if (looks := looks + 1) > ONLOOKER_SECONDS:
+                    consents.onlookers.add(self.name)
+                if not (is_reluctant or self.name in start["tapped"]):
+                    await self._tap_again(phone, start["id"])
+        finally:
+            consents.onlookers.discard(self.name)
+
+    def _is_removed(self, phone: Phone) -> bool:
+        view = phone.state["view"]
+        return self.name in self._party.outcasts or view["players"][view["me"]]["removed"]
+
+    async def _tap_start(self, phone: Phone) -> None:
+        start = phone.lobby.get("phone_start")
+        if start and start["starter"] == self.name and self._behavior.rng.random() < buttons.OFTEN:
+            codes = (term["code"] for term in phone.lobby["terms"] if isinstance(term, dict))
+            keeps_stacks = "terms_stacks_kept" in codes
+            await self._tap(phone, "start-by-phone", start["id"], keeps_stacks=keeps_stacks)
+
+    async def _tap_again(self, phone: Phone, start_id: str) -> None:
+        if "play-again" in self._party.scenario.workload.buttons:
+            # Like the owner's Play again, this approves the phones permanently.
+            decisions = self._party.tables.hosts.decisions[self.friend.computer.index]
+            for name in self._party.codes_used:
+                decisions.allow(Decision(Fact.APPROVED, name))
+            await self._tap(phone, "again", start_id)
+
+    async def _tap(
+        self, phone: Phone, button: str, start_id: str, *, keeps_stacks: bool = False
+    ) -> None:
+        party = self._party
+        if not party.is_distracted(self.host):
+            party.note_press(self.host, button.replace("-", " ").capitalize(), button)
+            consents = party.tables.hosts.consents[self.friend.computer.index]
+            consents.tap(self.name, keeps_stacks=keeps_stacks)
+            with suppress(RefusedError), trio.move_on_after(LOOK_SECONDS):
+                await phone.tap_start(start_id)
 
     async def _watch_service(self, phone: Phone) -> None:
         """Check that the phone leaves a computer that cannot serve it."""

@@ -15,6 +15,7 @@ import trio
 
 from netsim.tiers.node.browser import Browser, Json, LiveSocket
 from netsim.tiers.node.live_protocol import RefusedError, next_document
+from node.group.auto_start import tap_digest
 from node.group.credentials import pass_digest
 from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
@@ -75,6 +76,7 @@ class Phone:
 
     Attributes:
         document: The table's document of docs/api.md, or {} while the phone is shown none.
+        lobby: The latest `LobbyState` as JSON, or {} while the phone is shown none.
         has_seen_lobby: Set once the page would show a lobby.
         join_status: The status of the last answer to a join request, or "".
         fallbacks: The addresses of the other members' guest servers.
@@ -93,6 +95,7 @@ class Phone:
         `on_state` is called after each update of `state`.
         """
         self.document: Json = {}
+        self.lobby: Json = {}
         self._state: Json = {}
         self._socket = Watched[LiveSocket | None](None)
         self.fallbacks: list[str] = []
@@ -164,6 +167,7 @@ class Phone:
                     await self._connect()
                 had_state, self.document, self._state = bool(self.document), {}, {}
                 self._socket.set(None)
+                self.lobby = {}
                 if server is self._server and (had_state or not self._try_next_server()):
                     self._failures = 0 if had_state else self._failures + 1
                     await self._retry_delay(self._failures)
@@ -225,6 +229,11 @@ class Phone:
                 return action.envelope, results
         raise RefusedError
 
+    async def tap_start(self, start_id: str) -> None:
+        """Tap the Start or Again of the `PhoneStart` with this id. Raises `RefusedError`."""
+        proof = self._member.identity + self._keys.sign_link(tap_digest(start_id))
+        await self._request("start", start=start_id, proof=proof)
+
     async def _connect(self) -> None:
         """Use one socket until it ends or falls silent, or its server is of no use."""
         invite = "" if self.has_failed_over else self._invite
@@ -269,6 +278,7 @@ class Phone:
     def _accept(self, message: Json) -> bool:
         """Take in a message. Return False if the phone has to leave this server."""
         if message["type"] == "app":
+            self.lobby = message["state"]["lobby"] or {}
             self.on_app(message["state"])
         match message:
             case {"type": "table"}:

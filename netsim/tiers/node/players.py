@@ -289,6 +289,9 @@ class Player:
             return ready if must_agree else None
         if self._friends("table") or not must_agree:
             return None
+        has_starter = lobby.phone_start and lobby.phone_start.starter
+        if has_starter and not self._has_lost_patience("arrivals"):
+            return None
         expected = len(party.computers) + self._scenario.table.guests.count(self.computer.index)
         is_complete = len(lobby.players) >= expected - len(party.outcasts)
         may_start = len(agreement.computers) > 1 or self._scenario.workload.whims
@@ -412,6 +415,11 @@ class Player:
             "play-again" in allowed if view.ended else game.text and "continue" in allowed
         )
         if game.is_checking or not (game.is_possible and is_suggested):
+            return None
+        asks_phones = (
+            game.phone_start and game.phone_start.id and any(p.guest for p in view.players)
+        )
+        if asks_phones and not self._has_lost_patience(view.chain, "the phones"):
             return None
         is_first = game.is_roll_held and not (game.has_agreed or game.offer)
         if is_first and not self._has_lost_patience(view.chain, "the holder of the roll"):

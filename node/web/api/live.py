@@ -131,6 +131,7 @@ class _LatestJoin:
     A socket can look open for minutes after its phone has lost it, and must not undo what follows.
     """
 
+    key: bytes
     envelope: bytes = b""
 
 
@@ -254,6 +255,13 @@ class LiveSession:
         """Who is charged for the socket."""
         return self.channel.ticket.client
 
+    @property
+    def phone(self) -> bytes:
+        """The identity key that has proven a seat or is asking for one, or else `b""`."""
+        if self.client.part is Part.SEATS:
+            return bytes.fromhex(self.client.name)
+        return b"" if self._application is None else self._application.latest.key
+
     async def run(self) -> None:
         """Handle the client's messages in their order, until one side ends the socket."""
         self.channel.on_drained = self._on_drained
@@ -339,7 +347,8 @@ class LiveSession:
             if head.type == "join":
                 await self._join(request)
                 return
-            await self._visitor.wait_for_table()  # In their tasks, requests would lose their order.
+            if request.needs_table:  # If their tasks waited, requests would lose their order.
+                await self._visitor.wait_for_table()
         except OperatorError as error:
             self._send_error(head.id, error)
             return
@@ -402,7 +411,7 @@ class LiveSession:
         result = await request.handle(self._visitor)
         self._send(_encode(ReplyMessage(request.id, result)))
         if result.status != "moved" and (key := request.signer()):
-            latest = self._sessions.latest_joins.setdefault(key, _LatestJoin())
+            latest = self._sessions.latest_joins.setdefault(key, _LatestJoin(key))
             latest.envelope = b"" if request.withdraw else request.envelope
             self._keep(_Application(request, result, latest))
 

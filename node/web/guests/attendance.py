@@ -41,6 +41,16 @@ SILENT_SECONDS = 3
 _LATE_CODES = frozenset({ReceiptCode.TOO_LATE, ReceiptCode.NO_MORE_BETS})
 
 
+def answering_phones(live: LiveSessions) -> set[bytes]:
+    """Return the identity keys of the phones that have a socket which is not silent."""
+    now = trio.current_time()
+    return {session.phone for session in live.admitted if _answers(session.channel, now)} - {b""}
+
+
+def _answers(channel: Channel, now: float) -> bool:
+    return channel.liveness.unanswered_seconds(now) < SILENT_SECONDS
+
+
 class Attendance:
     """Watches the phones of one guest server at one table."""
 
@@ -97,7 +107,7 @@ class Attendance:
         answering: list[Channel] = []
         for session in self._live.admitted:
             (part, key), liveness = session.client, session.channel.liveness
-            if part is Part.SEATS and liveness.unanswered_seconds(now) < SILENT_SECONDS:
+            if part is Part.SEATS and _answers(session.channel, now):
                 self._connected[key] = liveness
                 answering.append(session.channel)
         for channel in nlargest(PINGS_MAX, answering, key=lambda c: c.liveness.quiet_seconds(now)):

@@ -1,6 +1,7 @@
 """The API requests, with their handlers, that only a guest's page makes."""
 
 from contextlib import suppress
+from typing import ClassVar
 
 from msgspec.structs import replace
 
@@ -12,9 +13,11 @@ from node.group.request_queue import Standing
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
 from node.replica.membership import JOIN_BYTES_MAX
 from node.texts import Text, Wording, as_clause, text_of
+from node.views.lobby import PhoneStart
 from node.web.api.requests import OperationResult, operation_results
 from node.web.guests.server import Guest
 from node.web.http.server import Response
+from node.web.state.feed import KEY_BYTES
 from node.web.state.messages import JoinReply, LiveRequest, ShortText
 from node.web.state.service import Service, service_of
 
@@ -118,6 +121,26 @@ class ForwardAction(LiveRequest, frozen=True, tag="action"):
         results = operation_results(((height, receipt) for receipt in receipts), table.rules)
         proof = table.runtime.recent_blocks.action_proof(height, self.envelope)
         return (replace(results[0], proof=proof.hex()), *results[1:]) if results else ()
+
+
+@ROUTES.add(callers=Callers.GUESTS)
+class TapStart(LiveRequest, frozen=True, tag="start"):
+    """Tap Start in a lobby, or Again on a podium (PROTOCOL 15.4). A repeated tap counts once.
+
+    Attributes:
+        start: The `id` of the `phone_start` that the page has shown.
+        proof: The guest's identity key, followed by its link signature of `H("start-tap", start)`.
+    """
+
+    needs_table: ClassVar[bool] = False
+
+    start: ShortText
+    proof: bytes
+
+    async def handle(self, caller: Guest) -> PhoneStart:
+        if (place := caller.node.current_place) is None:
+            raise OperatorError(Text("offer_changed"))
+        return place.tap_start(self.start, self.proof[:KEY_BYTES], self.proof[KEY_BYTES:])
 
 
 @ROUTES.add("GET /service", callers=Callers.GUESTS)

@@ -18,6 +18,7 @@ import logging
 import re
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, suppress
+from functools import partial
 from typing import ClassVar
 
 import trio
@@ -49,7 +50,7 @@ from node.watched import Watched
 from node.web.api.live import REQUEST_BYTES
 from node.web.api.routes import API, LIVE_PATH, BaseServer
 from node.web.api.visitor import Visitor
-from node.web.guests.attendance import Attendance
+from node.web.guests.attendance import Attendance, answering_phones
 from node.web.http.budget import Budget
 from node.web.http.channel import SOCKET_BYTES
 from node.web.http.proxy import ReverseProxy
@@ -152,6 +153,7 @@ class GuestServer(BaseServer):
         """Create the server for the feed's node, without listening yet."""
         super().__init__(routes, Callers.GUESTS, lambda: feed, Budget(PARTY_BYTES))
         self.feed, self._node, self._group = feed, feed.node, group
+        group.connected_phones = partial(answering_phones, self.live)
         self.address = Watched("")
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))

@@ -20,7 +20,14 @@ from node.settings.new_table import table_summary
 from node.storage.internet import internet_notice
 from node.texts import Text, Wording
 from node.views.crowd import RAIL_PLAYERS
-from node.views.lobby import AddressView, Agreement, JoinRequestView, LobbyPlayer, LobbyView
+from node.views.lobby import (
+    AddressView,
+    Agreement,
+    JoinRequestView,
+    LobbyPlayer,
+    LobbyView,
+    PhoneStart,
+)
 
 NO_PHONES = Text("phones_not_allowed")
 NO_GUEST_SERVER = Text("phones_not_served")
@@ -60,6 +67,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         asks_for_hall: For the host, whether to ask if more than 64 phones may join.
         notice: The lobby's warning, or why phones cannot join; otherwise "".
         internet_notice: On a computer, which servers internet play uses, or "" if it is off.
+        phone_start: Which phone can start the game. None unless the host could allow that.
     """
 
     table: str
@@ -89,6 +97,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     asks_for_hall: bool = False
     notice: Wording = ""
     internet_notice: Wording = ""
+    phone_start: PhoneStart | None = None
 
 
 class NearbyTable(msgspec.Struct, frozen=True):
@@ -131,6 +140,7 @@ def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
         ),
         count=len(lobby.players),
         tolerated=faults_tolerated(max(1, len(lobby.agreement.computers))),
+        phone_start=lobby.phone_start,
     )
 
 

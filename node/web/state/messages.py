@@ -1,6 +1,6 @@
 """The messages of the live socket (docs/api.md). `requests.py` declares the requests among them."""
 
-from typing import Annotated, Any, Literal, TypeAlias
+from typing import Annotated, Any, ClassVar, Literal, TypeAlias
 
 import msgspec
 from msgspec import Meta
@@ -34,6 +34,8 @@ class Hello(msgspec.Struct, frozen=True, tag="hello", forbid_unknown_fields=True
 
 class LiveRequest(Request, frozen=True):
     """Base class of the requests on a live socket. The `tag` of each is its `type`."""
+
+    needs_table: ClassVar[bool] = True
 
     id: RequestId
 

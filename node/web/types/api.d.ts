@@ -59,6 +59,7 @@ declare global {
     operations: Api<"OperationResult">[];
     action: Api<"OperationResult">[];
     join: Api<"JoinReply">;
+    start: Api<"PhoneStart">;
     payout_proof: Api<"PayoutProof">;
     seat_proof: Api<"SeatProof">;
   }

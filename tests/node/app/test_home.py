@@ -74,8 +74,9 @@ def test_home_explains_a_missing_name_and_an_invalid_link(home: Page) -> None:
 
 def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App) -> None:
     press(home, "New table")
-    home.get_by_role("radio", name="Friendly").check()
+    expect(home.locator(".preset b:visible")).to_have_text(["Match", "Casino"])
     home.get_by_text("More", exact=True).click()
+    home.get_by_role("radio", name="Friendly").check()
     odds = home.get_by_label("Max odds")
     expect(odds).to_have_value("10x")
     odds.fill("lots")
@@ -130,8 +131,7 @@ def test_next_game_of_a_group_starts_from_its_last_rules(home: Page, app: App) -
     app.call("app/home", {})
     expect(home.locator("#home .primary")).to_have_text("Next gameMonday")
     home.locator("#home .primary").click()
-    home.get_by_text("More", exact=True).click()
-    for name in ("Crapless", "Fast"):
+    for name in ("Crapless", "Fast"):  # More is open, because it has the chosen format.
         expect(home.get_by_role("radio", name=name)).to_be_checked()
     expect(home.locator("#rule-rebuys_max")).to_have_value("1")
     press(home, "Create table")

@@ -127,7 +127,7 @@ async def test_continue_carries_the_hand_and_play_again_starts_over(
         assert (await play_again(ann)).match == first
 
 
-async def test_continue_after_the_last_hand_is_a_new_game_with_the_stacks(tmp_path: Path) -> None:
+async def test_continue_after_the_last_hand_is_a_new_match_with_the_buy_in(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")
         params = encode_params(replace(PARAMS, hands=2, max_sessions=1))
@@ -140,7 +140,8 @@ async def test_continue_after_the_last_hand_is_a_new_game_with_the_stacks(tmp_pa
         await ann.control.call(NextGame())
         await bob.agree()
         new = await together(ann, bob, after=old.chain)
-        assert (new.match, new.own.stack, new.own.net) == (first, old.own.stack, 0)
+        assert (new.match, new.own.stack, new.own.net) == (first, PARAMS.buy_in, 0)
+        assert not table_of(ann).runtime.table.descriptor.keeps_stacks
 
 
 async def test_continue_after_the_end_starts_a_new_game_of_the_full_length(tmp_path: Path) -> None:

@@ -13,7 +13,7 @@ from node.errors import OperatorError
 from node.game.operations import PlaceBet, Sit
 from node.game.params import encode_params
 from node.game.state import GameState
-from node.lifecycle.node import NodeOptions
+from node.lifecycle.node import Hosting, NodeOptions
 from node.network import backoff
 from node.replica.membership import EndGame, SetLocked, SetVote
 from node.results.report import ID_CHARS
@@ -239,6 +239,30 @@ async def test_computer_that_counts_a_finished_match_does_not_continue_it(
         await together(absent, after=old.chain)
         assert finished in counted_tables(absent)
         assert "finished without you" in str(asked.next_game.consequences[0])
+
+
+@pytest.mark.parametrize("obstacle", ["", "second computer", "lock", "end game"])
+async def test_phones_may_follow_only_a_finished_match_at_an_open_sole_table(
+    tmp_path: Path, obstacle: str
+) -> None:
+    async with party(tmp_path) as group:
+        players = [anna := await group.player("Anna")]
+        match = encode_params(replace(PARAMS, hands=1, max_sessions=1))
+        link = await anna.host(replace(PLAN, params=match, is_table=True))
+        anna.name = "Anna (table)"
+        if obstacle == "second computer":
+            players.append(await group.player("Ben"))
+            players[1].join(link)
+            await anna.node.stage.wait_for(
+                lambda stage: isinstance(stage, Hosting) and stage.lobby.phone_start is None
+            )
+        await start(*players)
+        if obstacle in {"lock", "end game"}:
+            await anna.control.submit((SetLocked(1) if obstacle == "lock" else EndGame(),))
+        if obstacle != "end game":
+            await finish_match(*players)
+        view = await anna.view(lambda view: view.ended and view.next_game.is_possible)
+        assert (view.next_game.phone_start is None) == bool(obstacle)
 
 
 async def test_late_click_on_continue_does_not_agree_to_a_new_game(tmp_path: Path) -> None:

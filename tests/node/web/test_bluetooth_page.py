@@ -134,7 +134,8 @@ def test_three_in_a_line_find_each_other_and_play_and_the_far_one_returns_after_
         for app in anna, ben:
             app.call("operations", {"op": "end_game"})
         for page in host, near, visit(carla.link):
-            page.get_by_text("Computers Anna, Ben and Carla").wait_for()
+            # The podium lists the computers for as long as one is missing.
+            expect(page.locator("#results .agreement")).not_to_contain_text("Computers")
             press(page, "Play again")
         apps = anna, ben, carla
         wait_until(

@@ -88,6 +88,7 @@ def play_on_phone(phone: Page) -> None:
 
 def host_in_app(page: Page) -> None:
     page.get_by_role("button", name="New table").click()
+    page.get_by_text("More", exact=True).click()
     page.get_by_role("radio", name="Under-over").check()
     page.get_by_role("button", name="Create table").click()
     expect(page.locator("#lobby")).to_contain_text("Under-over")

@@ -101,6 +101,59 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     expect(screen.locator("#screen-controls")).to_be_visible(timeout=40_000)
 
 
+def test_phones_start_the_match_and_the_next_one(
+    visit: Visit, start_app: Callable[[str], App]
+) -> None:
+    anna = start_app("Anna")
+    link = phone_link(anna.open_lobby(rules=UNTIMED_RULES | {"hands": "1"}))
+    anna.call("app/use-as-table", {"on": True})
+    screen = visit(anna.link)
+    screen.set_viewport_size(WIDE)
+    ben = ask_for_seat(visit(link), "Ben")
+    expect(screen.get_by_text("Ben can start the game by phone.")).to_be_visible()
+    cleo = ask_for_seat(visit(link), "Cleo")
+    expect(cleo.get_by_text("Waiting for Ben to start…")).to_be_visible()
+    switch = screen.get_by_role("switch", name="Let phones start games")
+    switch.click()
+    expect(ben.get_by_text("Waiting for Anna to start…")).to_be_visible()
+    switch.click()
+    ben.set_viewport_size({"width": 320, "height": 460})
+    expect(ben.get_by_role("button", name="Start now")).to_be_in_viewport(ratio=0.99)
+    ben.get_by_role("button", name="Start now").click()
+    anna.wait_for_stage("table")
+    first = anna.wait_for_view(
+        lambda view: sum(player["seated"] for player in view["players"]) == 2
+    )
+    while not anna.call("table")["view"]["ended"]:
+        play_one_roll(anna.link, ben, cleo)
+
+    expect(screen.get_by_text("The next match starts when most players tap Again.")).to_be_visible()
+    expect(screen.locator("#results footer")).not_to_contain_text("Computers")
+    screen.evaluate("window.isSamePage = true")
+    expect(ben.get_by_role("button", name="Again")).to_be_in_viewport(ratio=0.99)
+    ben.get_by_role("button", name="Again").click()
+    for page in screen, ben, cleo:
+        expect(page.get_by_text("Tapped Again: Ben. 1 more player is needed.")).to_be_visible()
+    assert_accessible(screen)
+    cleo.get_by_role("button", name="Again").click()
+    anna.wait_for_view(
+        lambda view: (
+            view["chain"] != first["chain"] and sum(p["seated"] for p in view["players"]) > 1
+        )
+    )
+    expect(screen.locator("#screen-controls")).to_be_visible()
+    assert screen.evaluate("window.isSamePage"), "a reload would turn the sound off"
+    assert not anna.call("table")["view"]["players"][0]["seated"]
+
+    anna.call("operations", {"op": "end_game"})
+    expect(ben.get_by_text("Stay here to join the next game.")).to_be_visible()
+    for page in screen, ben, cleo:
+        page.goto("about:blank")
+    anna.stop()
+    anna.start()
+    assert anna.open_lobby()["lobby"]["is_table"], "also at the table of a new group"
+
+
 @pytest.mark.parametrize("is_late", [False, True], ids=["in the lobby", "late"])
 def test_host_is_one_person_on_her_computer_and_on_her_phone(
     visit: Visit, start_app: Callable[[str], App], is_late: bool

@@ -10,6 +10,7 @@ import { $, h } from "../ui/dom.js";
 import { avatar, colorOf } from "../ui/player.js";
 import { post } from "./actions.js";
 import { agreementControls, statusLine } from "./agreement.js";
+import { againText, phoneStartSwitch, tapButton } from "./phone_start.js";
 
 /** @import { Choice } from "./agreement.js" */
 
@@ -96,6 +97,9 @@ function controls(choices) {
   // One player's proposal of a new game must not keep the others from finishing this one.
   if (next.terms.length && next.consequences.length && !next.is_roll_held)
     answers.push({ prefix: "panels.stalled.continue" });
+  // A podium lists the devices only if the next game would have other computers.
+  const ownComputers = game.members.filter(({ guest }) => !guest).map(({ name }) => name);
+  const listed = game.view.ended ? [...ownComputers, ...next.phones] : [];
   const hasDeclined = next.declined.length > 0;
   return [
     offer ? offerControls(offer) : reasonLine(problem),
@@ -108,6 +112,7 @@ function controls(choices) {
       cancel,
       absent: next.absent,
       isSecondary: hasDeclined,
+      listed,
     }),
     next.lacks_game && h("button.secondary", { onclick: cancel }, t("agreement.cancel")),
   ];
@@ -119,12 +124,25 @@ function controls(choices) {
 export function playAgain() {
   if (!isConnectedMember() || !game.view.ended) return null;
   const why = reasonLine(game.view.next_game.reason);
+  const start = game.view.next_game.phone_start;
+  if (!isOwner && start?.id) {
+    const mayTap = !start.tapped.includes(game.myName);
+    const button = mayTap && tapButton(start, [t("panels.phoneStart.again")]);
+    return h("div.play-again", againStatus(), button);
+  }
   if (!isOwner)
     return h("div.play-again", why, proposal() || statusLine(t("panels.next.forGuests")));
   /** @type {Choice[]} */
   const choices = [{ prefix: "panels.next.playAgain", fields: { action: "new" } }];
   if (!game.view.match?.is_over) choices.push({ prefix: "panels.next.keepStacks" });
-  return h("div.play-again", why, controls(choices));
+  const option = start && phoneStartSwitch(start);
+  return h("div.play-again", why, againStatus(), option, controls(choices));
+}
+
+/** Return the line about the phones' taps on Again, if those can start the next match. */
+export function againStatus() {
+  const start = game.view.next_game.phone_start;
+  return start?.id && h("p.again", { role: "status" }, againText(start));
 }
 
 function computers() {

@@ -21,6 +21,7 @@ import { state } from "./state.js";
 const AMOUNTS = /** @type {const} */ (["buy_in", "min_bet", "max_bet"]);
 /** The rules that keep their values when the host chooses another format. */
 const KEPT_RULES = ["join_rule", "rebuys_max", "minutes"];
+const MAIN_PRESETS = ["match", "casino"]; // The others are under More.
 
 const { newTable } = state;
 
@@ -48,6 +49,7 @@ export async function openForm(nickname, group) {
   });
   for (const key of AMOUNTS) newTable.values[key] = chips(reply.defaults[key]);
   showError();
+  if (!MAIN_PRESETS.includes(reply.defaults.preset)) $("more-settings").setAttribute("open", "");
   $("new-table-title").focus();
 }
 
@@ -158,12 +160,6 @@ export function renderForm(app) {
   const { isBusy } = state;
   if (!values) return null;
   const back = h("button.back hbox", { onclick: closeForm }, icon("back"), t("newTable.back"));
-  /** @type {Option<string>[]} */
-  const presets = form.presets.map(({ id }) =>
-    hasText(`newTable.presets.${id}.label`)
-      ? [id, t(`newTable.presets.${id}.label`), t(`newTable.presets.${id}.summary`)]
-      : [id, nodeText(id), ""],
-  );
   /** @type {Option<boolean>[]} */
   const reaches = [
     [false, ...captioned("newTable.reaches.local")],
@@ -185,7 +181,7 @@ export function renderForm(app) {
         "div.scroll",
         h("h1", { id: "new-table-title", tabindex: "-1" }, title),
         textField("name", t("newTable.name"), nameProblem("table", values.name)),
-        radioGroup("preset", t("newTable.format"), presets, choosePreset),
+        presetGroup(t("newTable.format"), true),
         h(
           "div.reach",
           radioGroup("internet", t("newTable.reach"), reaches, (internet) => update({ internet })),
@@ -200,6 +196,7 @@ export function renderForm(app) {
             h("small", t("newTable.moreHint")),
             icon("down"),
           ),
+          presetGroup(t("newTable.otherFormats"), false),
           moreFields(app),
         ),
       ),
@@ -211,6 +208,18 @@ export function renderForm(app) {
       ),
     ),
   );
+}
+
+/** Return the main formats, or the others. @param {string} legend @param {boolean} isMain */
+function presetGroup(legend, isMain) {
+  const presets = newTable.form.presets.filter(({ id }) => MAIN_PRESETS.includes(id) === isMain);
+  /** @type {Option<string>[]} */
+  const options = presets.map(({ id }) =>
+    hasText(`newTable.presets.${id}.label`)
+      ? [id, t(`newTable.presets.${id}.label`), t(`newTable.presets.${id}.summary`)]
+      : [id, nodeText(id), ""],
+  );
+  return radioGroup("preset", legend, options, choosePreset);
 }
 
 /** @param {App} app */

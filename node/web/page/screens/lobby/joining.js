@@ -9,6 +9,7 @@ import { outageOf } from "../../game/model.js";
 import { memberName, nodeText, refusalOf } from "../../lib/format.js";
 import { app, game, redraw } from "../../lib/store.js";
 import * as guest from "../../net/guest.js";
+import { tapButton } from "../../panels/phone_start.js";
 import { t } from "../../texts/catalog.js";
 import { captioned, primaryButton } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
@@ -161,10 +162,15 @@ function renderLobby({ lobby, isOffline = false }) {
     return screen(key, h("footer.wood", leaveButton()));
   }
   guest.remember("asking", you); // The guest sees the rules here, so Start needs no further tap.
-  const awaiting = h("p.awaiting", t("lobby.waitingForStart", lobby));
+  const start = lobby.phone_start;
+  const mayStart = start?.starter === you;
+  const host = start?.starter || lobby.host;
+  const awaiting = !mayStart && h("p.awaiting", t("lobby.waitingForStart", { host }));
   const others = isCrowd ? h("h2", playerCount(lobby.count - tables)) : arrivals({ ...lobby, you });
   const footer = h("footer.wood", others, h("small", termsLine(lobby)), awaiting, leaveButton());
-  return guestScreen(lobby.table, welcome({ ...lobby, you }), footer);
+  const startBar = mayStart && h("div.start-bar wood", tapButton(start, captioned("lobby.start")));
+  const middle = welcome({ ...lobby, you, host }, mayStart ? "first" : "joined");
+  return guestScreen(lobby.table, middle, footer, startBar);
 }
 
 /**

@@ -8,6 +8,7 @@ import { post } from "../../panels/actions.js";
 import { agreementControls } from "../../panels/agreement.js";
 import { linkReach } from "../../panels/invite.js";
 import { noticeRow } from "../../panels/notices.js";
+import { phoneStartSwitch } from "../../panels/phone_start.js";
 import { removedList } from "../../panels/players.js";
 import { programLinks } from "../../panels/program.js";
 import { addressToType, lobbyCode, networkSwitch } from "../../panels/qr_code.js";
@@ -64,6 +65,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
   state.hasShownLobby = true;
   const { has_agreed: hasAgreed, must_confirm: mustConfirm } = lobby.agreement;
   const status = mustConfirm ? "changed" : hasAgreed ? "joined" : "invited";
+  const starter = lobby.phone_start?.starter;
   const leave = async () => {
     const affectsOthers = lobby.is_host && lobby.players.length > 1;
     const question = {
@@ -106,6 +108,8 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         lobby.bluetooth && h("p.note", icon("info"), nodeText(bluetoothNotice)),
         h("p.note", icon("info"), toleranceText(lobby)),
         lobby.is_host && (lobby.qr.length > 0 || lobby.is_table) && tableScreenOption(lobby),
+        lobby.phone_start && phoneStartSwitch(lobby.phone_start),
+        starter && h("p.awaiting", { role: "status" }, t("lobby.starter", { name: starter })),
         progress && h("p.awaiting", { role: "status" }, nodeText(progress)),
         phonesOption(),
         !progress && h("div.choices wrapping", startControls(lobby)),

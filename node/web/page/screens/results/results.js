@@ -4,7 +4,7 @@ import { ownerName } from "../../lib/format.js";
 import { game, redraw } from "../../lib/store.js";
 import { hasControls, isBigScreen, isOwner } from "../../lib/viewer.js";
 import { request } from "../../net/api.js";
-import { playAgain } from "../../panels/next_game.js";
+import { againStatus, playAgain } from "../../panels/next_game.js";
 import { joinCode } from "../../panels/qr_code.js";
 import { awards, podium } from "../../panels/report/podium.js";
 import {
@@ -22,7 +22,6 @@ import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
 import { toast } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
-import { icon } from "../../ui/icons.js";
 import { state } from "./state.js";
 
 const LAST_ROLL_MS = 3000; // A game's last roll stays on the screen for this long.
@@ -121,19 +120,17 @@ export function render({ app }) {
   const openDetails = () => openReport(t("results.details"), report);
   const isRevealing = state.watchedChain === game.chain && report.data && hasPodium(report.data);
   if (isRevealing) playFanfare();
-  const saved = isOwner
-    ? t("results.saved")
-    : t("results.savedAtHost", { host: ownerName(game.host) });
   return h(
     isRevealing ? "div.vbox revealing" : "div.vbox",
     { id: "results" },
     game.verificationFailed &&
       h("p.warning wood", { role: "alert" }, t("results.verificationFailed")),
     h("main.result", report.data ? drawEnding(report.data) : drawLastState(report.error)),
+    !hasControls && againStatus(),
     hasControls &&
       h(
         "footer.wood",
-        h("p.saved", app.practice ? t("results.notSaved") : [icon("check"), saved]),
+        app.practice && h("p.unsaved", t("results.notSaved")),
         app.has_home && h("button.secondary", { onclick: goHome }, t("results.home")),
         report.data && h("button.secondary", { onclick: openDetails }, t("results.details")),
         pictureButton(report),

@@ -20,7 +20,7 @@ import { detectShooterChange } from "../../game/model.js";
 import { dropOutbox, op, submit } from "../../game/operations.js";
 import { ownerName } from "../../lib/format.js";
 import { app, game, redraw, setGame } from "../../lib/store.js";
-import { hasControls, isOwner, isTableScreen } from "../../lib/viewer.js";
+import { hasControls, isBigScreen, isOwner, isTableScreen } from "../../lib/viewer.js";
 import * as guest from "../../net/guest.js";
 import { followTable } from "../../net/live.js";
 import { hasFailedOver, isDirect } from "../../net/servers.js";
@@ -71,7 +71,7 @@ function leaveTable(before) {
     return;
   }
   state.houseEdges.clear();
-  connection.shouldSit = true;
+  connection.shouldSit = !isTableScreen;
 }
 
 /**
@@ -115,7 +115,8 @@ function onState(next, onGuestUpdate) {
   const before = game;
   const view = hasControls ? next.view : { ...next.view, me: -1, join_requests: [] };
   const model = checkedGame({ ...next, view });
-  if (isOwner && hasControls && before && model.gameId !== before.gameId) return location.reload();
+  // A table's screen would lose its full screen and its sound, with nobody there to click.
+  if (isOwner && !isBigScreen && before && model.gameId !== before.gameId) return location.reload();
   setGame({ ...model, isInOtherTab: connection.isInOtherTab });
   if (hasMoved) leaveTable(before);
   else game.move = before?.move;

@@ -1,0 +1,95 @@
+"""When a computer that is the table clicks Start or Play again for its owner (PROTOCOL 15.4).
+
+This module does no I/O and reads no clock. Times are monotonic, in milliseconds.
+"""
+
+from collections.abc import Collection, Sequence
+
+import msgspec
+
+from consensus.encoding import digest
+from node.errors import ErrorCode, OperatorError
+from node.group.roster import Entry
+from node.storage.keystore import verify_link_signature
+from node.texts import Text
+from node.views.lobby import PhoneStart
+
+RECONNECT_MS = 5_000
+"""How long a phone still counts as connected after its socket has gone, so that it can reload."""
+PODIUM_MS = 12_000
+"""The least time from the end of a match to the next. Pages take 5 s of it to reveal the winner."""
+
+
+class Occasion(msgspec.Struct, frozen=True, kw_only=True):
+    """A lobby or a podium at which phones could start the next table.
+
+    Attributes:
+        phones: Those that would play without a further approval, in order of arrival.
+        is_podium: False in a lobby.
+    """
+
+    phones: Sequence[Entry]
+    is_podium: bool
+
+
+def tap_digest(start_id: str) -> bytes:
+    """Return what a phone signs to tap the button of the `PhoneStart` with this id."""
+    return digest("start-tap", start_id.encode())
+
+
+class AutoStart:
+    """Collects the phones' taps for as long as one `Occasion` lasts, and says when to click."""
+
+    def __init__(self, nonce: bytes, occasion: Occasion, now_ms: int) -> None:
+        """Start with no taps. `nonce` is random, so that a tap counts at no other occasion."""
+        self._id, self._occasion, self._since_ms = nonce.hex(), occasion, now_ms
+        self._seen_ms: dict[bytes, int] = {}  # For the phones that count as connected.
+        self._tapped: set[bytes] = set()
+
+    def observe(self, occasion: Occasion, connected: Collection[bytes], now_ms: int) -> None:
+        """Note who is there. `connected` has the identity keys of the phones with a live socket."""
+        keys = {phone.identity for phone in occasion.phones}
+        seen_ms = self._seen_ms | dict.fromkeys(connected, now_ms)
+        self._seen_ms = {
+            key: ms for key, ms in seen_ms.items() if key in keys and now_ms < ms + RECONNECT_MS
+        }
+        self._occasion = occasion
+        self._tapped &= keys
+
+    @property
+    def _voters(self) -> list[Entry]:
+        """The phones that decide: all that are connected, but in a lobby only the first."""
+        present = [phone for phone in self._occasion.phones if phone.identity in self._seen_ms]
+        return present if self._occasion.is_podium else present[:1]
+
+    def tap(self, start_id: str, key: bytes, signature: bytes) -> bool:
+        """Count the tap of the phone with this identity key. Return False if it counts already.
+
+        Raises:
+            OperatorError: The tap is for another occasion, or is not that of a phone that decides.
+        """
+        deciding = self._occasion.phones if self._occasion.is_podium else self._voters
+        if start_id != self._id or all(phone.identity != key for phone in deciding):
+            raise OperatorError(Text("offer_changed"))
+        if not verify_link_signature(key, tap_digest(start_id), signature):
+            raise OperatorError("the tap's signature is invalid", ErrorCode.INVALID)
+        is_new = key not in self._tapped
+        self._tapped.add(key)
+        return is_new
+
+    @property
+    def view(self) -> PhoneStart:
+        """What all screens show."""
+        voters = self._voters
+        tapped = tuple(phone.name for phone in voters if phone.identity in self._tapped)
+        return PhoneStart(
+            id=self._id,
+            starter="" if self._occasion.is_podium or not voters else voters[0].name,
+            tapped=tapped,
+            missing=max(0, len(voters) // 2 + 1 - len(tapped)),
+        )
+
+    def is_due(self, now_ms: int) -> bool:
+        """Return True if the node should click now."""
+        has_waited = not self._occasion.is_podium or now_ms >= self._since_ms + PODIUM_MS
+        return has_waited and not self.view.missing
