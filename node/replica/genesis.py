@@ -25,7 +25,7 @@ from node.game.options import Bit
 from node.game.params import CHIPS_MAX, PEOPLE_MAX, Chips, GameParams, decode_params
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 17
+RULES_VERSION = 18
 """Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
 with different versions report the mismatch instead of diverging.
 """

@@ -188,7 +188,9 @@ def test_finale_that_nobody_attends_pauses() -> None:
 
 
 def test_match_offers_its_cards_whatever_the_options_of_an_older_version_say() -> None:
-    options = CrapsParams(closed=tuple(read_kinds("advanced")), buy_numbers=(), vig_rounding=0)
+    options = CrapsParams(
+        closed=tuple(map(int, read_kinds("advanced"))), buy_numbers=(), vig_rounding=0
+    )
     game = start(rules=encode_choice(CRAPS, options))
     for outcome, expected in (FOUR, ["pass", "dont", "field"]), (FIVE, ["buy 4", "lay 4", "field"]):
         rules, board = rules_in_hand(valid_rules(game.state.params.rules), 1), game.session().board
