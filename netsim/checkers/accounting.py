@@ -13,16 +13,13 @@ from math import floor
 from operator import sub
 from typing import Any
 
-from msgspec.structs import astuple, replace
-
 from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from consensus.protocol.messages import Body, Header, block_hash
 from netsim.checkers import house_edge
 from netsim.checkers.blocks import MoveHeader
-from netsim.checkers.craps_reference import MatchReference
 from netsim.checkers.dice_reference import dice_from_proof, tagged_hash
-from netsim.checkers.game_reference import GameReference, Resolution
+from netsim.checkers.game_reference import Resolution
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.lifecycle import LifecycleChecker
 from netsim.checkers.operation_tags import Tag
@@ -30,13 +27,10 @@ from netsim.checkers.pauses import PauseChecker
 from netsim.checkers.play_counts import PlayCounts
 from netsim.checkers.position import Position
 from netsim.checkers.rate_limit import RateLimitChecker
-from netsim.checkers.references import reference_for
+from netsim.checkers.references import reference_in_hand
 from netsim.checkers.session_model import BetModel, Key, SessionModel
-from node.game.craps.params import CrapsParams
-from node.game.options import StakeLimits
 from node.game.params import GameParams
 from node.game.receipts import BlockResult, Receipt, ReturnedBet, RollResult
-from node.game.registry import valid_rules
 from node.replica.state import ChainState
 
 BET_CHANGES = frozenset(
@@ -58,20 +52,6 @@ LATE_TICK_MS = 30_000
 
 A tick, the operation that fires expired timers, restarts a timer that is more overdue than this.
 """
-STAKE_FACTORS = (2, 4, 8, 12, 20, 30, 40, 50, 60, 80)
-"""The stake of each hand of a match, in table minimums (R33)."""
-
-
-def reference_in_hand(params: GameParams, hand: int) -> GameReference:
-    """Return a table's reference model, which in a match has the limits of `hand` (from 1)."""
-    rules = valid_rules(params.rules).options
-    if not (params.hands and isinstance(rules, CrapsParams)):
-        return reference_for(rules)
-    factor, raised = STAKE_FACTORS[min(hand, params.hands) - 1], {}
-    for name in ("line", "number", "field", "center"):
-        least, most = astuple(getattr(rules, name))
-        raised[name] = StakeLimits(min(factor * least, most), min(3 * factor * least, most))
-    return MatchReference(replace(rules, **raised))
 
 
 class AccountingChecker:

@@ -5,7 +5,7 @@ from collections.abc import Mapping, Sequence
 
 from typing_extensions import override
 
-from netsim.checkers.accounting import reference_in_hand
+from netsim.checkers.references import reference_in_hand
 from netsim.scenario.schema import ScriptedOperation, WorkloadSection
 from node.game.craps.board import POINT
 from node.game.operations import (

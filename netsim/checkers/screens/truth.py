@@ -5,8 +5,8 @@ from collections.abc import Iterator, Mapping
 from functools import cached_property
 from math import ceil
 
-from netsim.checkers.accounting import STAKE_FACTORS
 from netsim.checkers.craps_reference import BUY, DONT_PASS, FIELD, LAY, PASS
+from netsim.checkers.references import STAKE_FACTORS
 from netsim.checkers.screens.compare import Json
 from netsim.checkers.screens.forecasts import TOTALS, OpenBet, finale_gains, outlook
 from netsim.checkers.screens.record import TableRecord
