@@ -57,6 +57,7 @@ def test_cards_name_the_shooter_and_then_the_two_totals(show: Open) -> None:
     for view, titles in (
         (replace(OPENING, shooter=1), ["With Ben", "Against Ben"]),
         (replace(OPENING, shooter=0), ["With Anna", "Against Anna"]),
+        (OPENING, ["With Maximilian…", "Against Maximilian…"]),
         (TARGET, ["6 first", "7 first"]),
         (match({}, 6, "24", {}), ["6 first", "7 first"]),
     ):

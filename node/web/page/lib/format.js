@@ -31,6 +31,15 @@ export const formatList = (items) => andList().format(items.map(String).map(isol
  */
 export const formatAlternatives = (items) => orList().format(items.map(String).map(isolate));
 
+/** Matches the start of a name that is as wide as 12 Latin letters, or as 6 others. */
+const NAME_START = /^(?:\p{Script=Latin}[\p{Script=Latin} .'-]?|\P{M}\p{M}*){1,6}/u;
+
+/** Shorten a name for a phone, where it must not push out the rest of its line. @param {string} name */
+export function shortName(name) {
+  const [start] = name.match(NAME_START) ?? [name];
+  return name.length - start.length > 2 ? `${start.trim()}…` : name;
+}
+
 /** More players than this are a crowd, which the screens summarize. The node has the same limit. */
 export const LISTED_MAX = 16;
 const CROWD_NAMES = 3;

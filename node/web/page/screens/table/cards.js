@@ -4,7 +4,7 @@ import { affordableStake, cardStake, profit } from "../../game/amounts.js";
 import { betTitle, blockedReason, plainBet } from "../../game/bets.js";
 import { betting, placeBet, takeDown } from "../../game/betting.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
-import { ordinal, signed } from "../../lib/format.js";
+import { ordinal, shortName, signed } from "../../lib/format.js";
 import { game, redraw } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
 import { t } from "../../texts/catalog.js";
@@ -30,8 +30,8 @@ function offeredBets() {
 
 /** Return the title of a bet on the next roll, with the shooter's name. @param {string} name */
 function titleOf(name) {
-  const isSide = game.shooter && Object.values(LINE_BETS).includes(name);
-  return isSide ? t(`plain.sides.${name}`, { ...game.shooter }) : betTitle(game, name);
+  if (!game.shooter || !Object.values(LINE_BETS).includes(name)) return betTitle(game, name);
+  return t(`plain.sides.${name}`, { name: shortName(game.shooter.name) });
 }
 
 /** Return the viewer's chips on a card, as `chipRow` takes them. @param {string} name */
@@ -82,7 +82,9 @@ function score() {
       h(
         "p.vbox",
         rank > 0 && h("b", t("plain.place", place)),
-        leader ? h("span", t(lead, leader)) : isTied && h("span", t("race.tied")),
+        leader
+          ? h("span", t(lead, { name: shortName(leader.name) }))
+          : isTied && h("span", t("race.tied")),
       ),
   );
 }
