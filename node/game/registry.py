@@ -152,6 +152,11 @@ def side_of(bet_name: str) -> int:
     return sides.get(word, 0)
 
 
+def session_rules(params: GameParams, rules: GameRules) -> GameRules:
+    """Return the rules that settle bets at a table with `rules`. A match's hands all pay alike."""
+    return rules_in_hand(rules, 1) if params.hands else rules
+
+
 def is_in_effect(params: GameParams, option: str) -> bool:
     """Return False if `option` is a house option that the table ignores, as a match does."""
     is_ignored = option in CrapsParams.__struct_fields__ and option not in MATCH_OPTIONS

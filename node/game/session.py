@@ -30,7 +30,7 @@ from node.game.options import Bit
 from node.game.packed_vector import max_entry, unpack
 from node.game.params import PLAYERS_MAX, GameParams
 from node.game.receipts import ReceiptCode
-from node.game.registry import deciding_totals
+from node.game.registry import deciding_totals, session_rules
 from node.game.rules import NO_BET, Bet, BetKey, Board, GameRules, Refusal
 from node.game.seat import Seat, parse_seat
 from node.game.seat_sets import NOBODY, SeatSet, SeatSets, ascending, first_from, without
@@ -860,9 +860,11 @@ def seats_root_of(leaf: bytes) -> bytes:
 
 
 def parse_session(
-    rules: Mapping[int, GameRules], leaf: bytes, seats: Sequence[bytes], *, is_match: bool = False
+    params: GameParams, rules: Mapping[int, GameRules], leaf: bytes, seats: Sequence[bytes]
 ) -> GameSession:
     """Decode a session from its Merkle leaf and the leaves of its seats.
+
+    `rules` are those that `load_games` returns for the table's `params`.
 
     Raises:
         DecodeError: A leaf is malformed, or has an unknown game, an invalid phase or player, or a
@@ -871,10 +873,11 @@ def parse_session(
     fields = decode_as(leaf, _SessionLeaf)
     if fields.game not in rules or not Phase.OPEN <= fields.phase <= Phase.CLOSED:
         raise DecodeError(f"invalid session of game {fields.game} in phase {fields.phase}")
+    played, is_match = session_rules(params, rules[fields.game]), params.hands > 0
     flags = {"held": bool(fields.held), "is_quick": bool(fields.is_quick), "is_match": is_match}
     values = asdict(fields) | flags | {"phase": Phase(fields.phase)}
     del values["seats_root"]
-    session = GameSession(rules[fields.game], **values, tree=MerkleTree(seats))
+    session = GameSession(played, **values, tree=MerkleTree(seats))
     parsed = [*map(parse_seat, seats)]
     taken = [seat for seat in parsed if seat is not None]
     if len({seat.player for seat in taken if seat.player < PLAYERS_MAX}) < len(taken):

@@ -256,10 +256,6 @@ class SharedState(msgspec.Struct, eq=False):
         """Return True during the last hand of a match."""
         return self.clock.hands + 1 == self.params.hands
 
-    def _session_rules(self, game: int) -> GameRules:
-        """Return the rules that settle a session's bets. The hands of a match all pay alike."""
-        return rules_in_hand(self._games[game], 1) if self.params.hands else self._games[game]
-
     def _current_rules(self, session: GameSession) -> GameRules:
         """Return a session's rules with the limits that apply to a change of a bet now."""
         if not self.params.hands:
@@ -417,9 +413,8 @@ class SharedState(msgspec.Struct, eq=False):
         state = cls(params, rules, [parse_account(leaf) for leaf in leaves.accounts], treasury)
         state.height, state.time_ms, state.pause, state.clock = height, time_ms, pause, clock
         state._touched_accounts = dict.fromkeys(range(len(state.accounts)))
-        played, is_match = {game: state._session_rules(game) for game in rules}, params.hands > 0
         for slot, (leaf, seats) in enumerate(leaves.sessions):
-            session = parse_session(played, leaf, seats, is_match=is_match) if leaf else None
+            session = parse_session(params, rules, leaf, seats) if leaf else None
             state._put_session(slot, session)
             if session is not None:
                 if max(session.seat_of, default=0) >= len(state.accounts):

@@ -25,6 +25,7 @@ from node.game.receipts import (
     ReturnedBet,
     RollResult,
 )
+from node.game.registry import session_rules
 from node.game.rules import NO_BET, Bet, BetKey, derive_roll, intern_key, ordinal
 from node.game.seat import Seat
 from node.game.seat_sets import NOBODY, ascending
@@ -175,7 +176,8 @@ class GameState(SharedState):
         slot = self._free_slot()
         if slot is None:
             return Receipt(ReceiptCode.TOO_MANY_SESSIONS, (self.params.max_sessions,))
-        serial, rules = ordinal(self.height, index), self._session_rules(operation.game)
+        serial = ordinal(self.height, index)
+        rules = session_rules(self.params, self._games[operation.game])
         session = GameSession.create(rules, operation.game, serial, player, self.time_ms)
         session.is_match = self.params.hands > 0
         self._put_session(slot, session)

@@ -297,7 +297,7 @@ class _BundleVerifier:
         if leaf:
             if merkle_root(part.seats) != seats_root_of(leaf):
                 raise RefutedError(f"the seats do not belong to the session in {block_label}")
-            session = parse_session(self._rules, leaf, part.seats)
+            session = parse_session(self._params, self._rules, leaf, part.seats)
         return ProvedSession(height=height, slot=part.session.index, session=session)
 
     def _moved_roll(self, height: int, slot: int) -> ProvedRoll:

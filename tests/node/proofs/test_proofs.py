@@ -27,7 +27,8 @@ from netsim.cluster.genesis import build_signed_table
 from node.cli.main import run_command
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
-from node.game.operations import PlaceBet
+from node.game.craps.board import POINT
+from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import GameParams, encode_params
 from node.group.stored_tables import store_new_table
 from node.proofs import replay
@@ -45,6 +46,7 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, FinalBlock, _Manifest, _put_meta
 from tests.harness.data_dirs import chain_of_records
+from tests.node.game.real_games import MATCH
 from tests.node.processes import ROOT, command, run_checked, table_root
 from tests.node.signed_table import SignedTable
 
@@ -116,6 +118,33 @@ def test_decided_bet_proof_shows_the_payout_and_is_under_16_kib(
         assert proved.bet.net_chips == paid[0].profit - paid[0].lost
         epochs.add(proved.epochs)
     assert epochs == {1, 2, 3}
+
+
+@pytest.mark.simulation
+def test_proof_of_a_bet_on_the_target_follows_the_rules_of_the_match() -> None:
+    table = SignedTable(1, params=replace(MATCH, betting_min_ms=0))
+
+    def point() -> int:
+        return table.replicas[0].final.game.session_in(0).board[POINT]
+
+    def roll() -> None:
+        rolls = len(table.rolls)
+        table.run_until(table.replicas[0].final.beacon.can_close)
+        assert not table.submit_and_wait(0, Roll(0)).code
+        table.run_until(lambda: len(table.rolls) > rolls)
+
+    table.submit_and_wait(0, Sit(0))
+    while not point():
+        table.submit_and_wait(0, PlaceBet(0, CrapsBet.FIELD, 0, 10))
+        roll()
+    for kind in CrapsBet.BUY, CrapsBet.LAY:
+        assert not table.submit_and_wait(0, PlaceBet(0, kind, point(), 30)).code
+    while point():
+        roll()
+    table.settle()
+    proved = [check_bundle(table.prove(bet.id), verify).bet for bet in table.bets[-2:]]
+    paid = [row.profit - row.lost for block in table.results for r in block.rolls for row in r.bets]
+    assert [bet and bet.net_chips for bet in proved] == paid[-2:]
 
 
 @pytest.mark.long
