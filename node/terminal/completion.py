@@ -21,7 +21,7 @@ def complete_line(typed: str, view: TableView, rules: GameRules) -> list[str]:
     """
     forms = [
         form
-        for usage, _ in (*COMMAND_HELP, *DETAILED_HELP, *rules.bet_help)
+        for usage, _ in (*COMMAND_HELP, *DETAILED_HELP, *view.current_rules(rules).bet_help)
         for form in usage.split(", ")
     ]
     words = {*COMMAND_NAMES, *(form.split()[0] for form in forms)}

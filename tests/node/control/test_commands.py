@@ -33,7 +33,7 @@ from node.terminal.table_text import COMMAND_HELP, help_text
 from node.texts import Text, as_clause
 from node.views.lobby import JoinRequestView
 from node.views.next_game import NextGameView, next_game_text
-from node.views.table import BetView, PayoutView, RollView, TableView
+from node.views.table import BetView, MatchView, PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, RULES, TABLE
 
 CRAPS_DOC = Path(__file__).parents[3] / "docs" / "craps.md"
@@ -425,6 +425,12 @@ def test_completion_offers_commands_bets_and_names(typed: str, lines: list[str])
         removed_names=("Gone",),
     )
     assert complete_line(typed, view, RULES) == lines
+
+
+def test_completion_offers_only_the_bets_of_a_match() -> None:
+    view = replace(TABLE, match=MatchView(hand=1, hands=5, stake=2, next_stake=4))
+    lines = [complete_line(typed, view, RULES) for typed in ("hard", "max ", "fie")]
+    assert lines == [[], [], ["field"]]
 
 
 EVA = JoinRequestView(id="aaaaaa01", key="01", name="Eva", stack=1_000, approved=True)

@@ -28,6 +28,7 @@ from node.web.state.feed import BET_BYTES
 from node.web.state.messages import Hello
 from node.web.state.patches import Json
 from tests.harness import raw_socket as raw
+from tests.node.game.real_games import MATCH
 from tests.node.nodes import until
 from tests.node.web.guest_host import GuestHost, hosting_lobby, hosting_table
 from transport.base import parse_address
@@ -198,6 +199,18 @@ async def test_only_the_owner_learns_the_path_of_a_store_that_is_missing(
                 await GetRoll(1).handle(caller)
             assert (str(store.parent) in str(refusal.value)) == (caller is owner)
         moved.replace(store)
+
+
+async def test_odds_are_those_of_the_match(tmp_path: Path) -> None:
+    async with hosting_lobby(tmp_path, params=MATCH) as host:
+        await host.start_game()
+        async with host.socket() as socket:
+            await socket.next("table")
+            (session,) = host.server.live.admitted
+            with host.server.budget.ticket(session.client):
+                assert (await GetOdds("buy 4").handle(session._visitor)).edge_percent == "0.00"
+                with pytest.raises(OperatorError, match="unknown bet"):
+                    await GetOdds("place 6").handle(session._visitor)
 
 
 async def test_odds_are_computed_only_in_turns_and_resume_for_the_next_caller(
