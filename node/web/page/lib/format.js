@@ -6,7 +6,6 @@ const ordinalRules = perLanguage((tag) => new Intl.PluralRules(tag, { type: "ord
 /** The English texts have no comma before "and", as in British usage. @param {string} tag */
 const listLocale = (tag) => (tag === "en" ? "en-GB" : tag);
 const andList = perLanguage((tag) => new Intl.ListFormat(listLocale(tag)));
-const orList = perLanguage((tag) => new Intl.ListFormat(listLocale(tag), { type: "disjunction" }));
 
 /** @param {number} n */
 export const chips = (n) => numberFormat().format(n);
@@ -24,12 +23,6 @@ const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
  * @param {(string | number)[]} items
  */
 export const formatList = (items) => andList().format(items.map(String).map(isolate));
-/**
- * Join items as "a, b or c".
- *
- * @param {(string | number)[]} items
- */
-export const formatAlternatives = (items) => orList().format(items.map(String).map(isolate));
 
 /** Matches the start of a name that is as wide as 12 Latin letters, or as 6 others. */
 const NAME_START = /^(?:\p{Script=Latin}[\p{Script=Latin} .'-]?|\P{M}\p{M}*){1,6}/u;
