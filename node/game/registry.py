@@ -154,7 +154,7 @@ def side_of(bet_name: str) -> int:
 
 def session_rules(params: GameParams, rules: GameRules) -> GameRules:
     """Return the rules that settle bets at a table with `rules`. A match's hands all pay alike."""
-    return rules_in_hand(rules, 1) if params.hands else rules
+    return rules_in_hand(rules, 1) if params.hands and rules.name == CRAPS_NAME else rules
 
 
 def is_in_effect(params: GameParams, option: str) -> bool:
@@ -306,7 +306,7 @@ def validate_edges(params: GameParams, rules: GameRules, on_progress: OnProgress
     if rules.allows_unsound or (not params.rake_bp and _is_preset(rules)):
         return None
     on_progress(CHECKING_EDGES)
-    problem = validate_house_edge(rules, params.rake_bp)
+    problem = validate_house_edge(session_rules(params, rules), params.rake_bp)
     on_progress("")
     return problem
 

@@ -13,9 +13,17 @@ from node.game.craps.option_format import read_kinds
 from node.game.craps.params import CrapsParams
 from node.game.craps.refusals import CrapsRefusal
 from node.game.game_clock import GameClock
-from node.game.params import GUESTS_MAX, HANDS_MAX
+from node.game.params import GUESTS_MAX, HANDS_MAX, encode_params
 from node.game.receipts import ReceiptCode
-from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, valid_rules, validate_params
+from node.game.registry import (
+    CRAPS,
+    GAMES,
+    SICBO,
+    encode_choice,
+    valid_rules,
+    validate_offered_params,
+    validate_params,
+)
 from node.game.session import CROWD_MS_MAX
 from node.game.state import GameState
 from tests.node.game.real_games import MATCH
@@ -266,6 +274,17 @@ def test_longest_match_stays_within_the_table_maximum() -> None:
     game = start(hands=HANDS_MAX, hands_played=HANDS_MAX - 1)
     game.bet(0, FIELD, 400)
     assert game.expect_refusal(0, op.PlaceBet(0, FIELD, 0, 101)).values[3] == 500
+
+
+def test_house_edge_of_a_match_is_checked_for_the_bets_that_it_offers() -> None:
+    options = CrapsParams(closed=(FIELD.value,), field_12=100)
+    params = replace(MATCH, rules=encode_choice(CRAPS, options))
+    assert (validate_offered_params(encode_params(params)) or "").startswith("field at ")
+
+
+def test_offer_of_a_match_of_sic_bo_does_not_crash_the_check_of_the_house_edge() -> None:
+    params = replace(MATCH, rules=encode_choice(SICBO), rake_bp=1)
+    assert validate_offered_params(encode_params(params)) is None
 
 
 def test_only_a_seven_out_changes_the_hand() -> None:
