@@ -84,7 +84,7 @@ def load_and_join(address: str, pages: Sequence[Page]) -> None:
         if page.locator("#name").count():
             page.locator("#name").fill(f"phone {number}")
             page.keyboard.press("Enter")
-        page.locator("#players .me").wait_for()
+        page.locator("#players .me").wait_for(state="attached")
 
 
 class CpuUsage(NamedTuple):
@@ -171,13 +171,16 @@ async def play_fast(node: NodeAccess, table: OpenTable, guests: list[ScriptedGue
     """Have every guest bet on every roll, at `ROLLS_PER_SECOND`, until cancelled."""
     started = trio.current_time()
     for number in range(sys.maxsize):
-        view = await node.view()
+        view = await node.wait_for_view(lambda view: view.betting)
         bets = (PlaceBet(0, CrapsBet.FIELD, 0, view.match.stake),) if view.match else BETS
         async with trio.open_nursery() as nursery:
             for guest in guests:
                 nursery.start_soon(guest.submit, table, *bets)
         line = () if view.board[0] or view.match else (PlaceBet(0, CrapsBet.PASS, 0, 5),)
-        await node.submit((*line, Roll(0)))
+        if view.match and view.shooter:
+            await guests[view.shooter - 1].submit(table, Roll(0))
+        else:
+            await node.submit((*line, Roll(0)))
         await trio.sleep_until(started + (number + 1) / ROLLS_PER_SECOND)
 
 

@@ -43,4 +43,6 @@ def reference_in_hand(params: GameParams, hand: int) -> GameReference:
     for name in ("line", "number", "field", "center"):
         least, most = astuple(getattr(rules, name))
         raised[name] = StakeLimits(min(factor * least, most), min(3 * factor * least, most))
+    least, most = astuple(raised["number"])
+    raised["number"] = StakeLimits(max(1, min(least, most - 5)), most)
     return MatchReference(replace(rules, **raised))

@@ -6,7 +6,7 @@
 from collections.abc import Sequence
 from functools import lru_cache
 
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 from typing_extensions import override
 
 from node.game.craps.bet_names import VIG_NOTE
@@ -24,6 +24,8 @@ STAKE_FACTORS = (2, 4, 8, 12, 20, 30, 40, 50, 60, 80)
 """The stake of each hand, in table minimums. docs/design-decisions.md explains the numbers."""
 STAKES_PER_BET_MAX = 3
 """A higher limit would let a player wait for the last hand and win the match with one bet."""
+UNIT_MAX = 6
+"""The most chips of which a buy or lay bet must be a multiple to pay in full."""
 MATCH_OPTIONS = ("crapless", "bar", "field_2", "field_12", "line", "number", "field")
 """The house options that have an effect on a match."""
 _ON_THE_POINT = (CrapsBet.BUY, CrapsBet.LAY)
@@ -81,6 +83,9 @@ def rules_in_hand(rules: GameRules, hand: int) -> GameRules:
         for name, value in kept.items()
         if isinstance(value, StakeLimits)
     }
+    # Near the table maximum, the limits might otherwise leave no amount that pays in full.
+    least, most = astuple(raised["number"])
+    raised["number"] = StakeLimits(max(1, min(least, most - UNIT_MAX + 1)), most)
     closed = tuple(kind.value for kind in CrapsBet if kind not in _OFFERED)
     points = rules.params.points
     offered = CrapsParams(closed=closed, buy_numbers=points, lay_numbers=points, vig_minimum=0)

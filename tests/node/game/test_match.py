@@ -7,13 +7,15 @@ from msgspec.structs import replace
 
 from node.game import operations as op
 from node.game.craps.bets import CrapsBet
-from node.game.craps.dice import outcome_of
+from node.game.craps.dice import SUMS, outcome_of
 from node.game.craps.match import STAKE_FACTORS, rules_in_hand
 from node.game.craps.option_format import read_kinds
 from node.game.craps.params import CrapsParams
 from node.game.craps.refusals import CrapsRefusal
+from node.game.felt import nearest_amount
 from node.game.game_clock import GameClock
-from node.game.params import GUESTS_MAX, HANDS_MAX, encode_params
+from node.game.options import StakeLimits
+from node.game.params import CHIPS_MAX, GUESTS_MAX, HANDS_MAX, encode_params
 from node.game.receipts import ReceiptCode
 from node.game.registry import (
     CRAPS,
@@ -24,6 +26,7 @@ from node.game.registry import (
     validate_offered_params,
     validate_params,
 )
+from node.game.rules import BetKey
 from node.game.session import CROWD_MS_MAX
 from node.game.state import GameState
 from tests.node.game.real_games import MATCH
@@ -274,6 +277,18 @@ def test_longest_match_stays_within_the_table_maximum() -> None:
     game = start(hands=HANDS_MAX, hands_played=HANDS_MAX - 1)
     game.bet(0, FIELD, 400)
     assert game.expect_refusal(0, op.PlaceBet(0, FIELD, 0, 101)).values[3] == 500
+
+
+@pytest.mark.parametrize("maximum", [10, 100, 500])
+def test_bets_on_the_target_stay_open_when_the_stake_is_the_maximum(
+    maximum: int,
+) -> None:
+    options = CrapsParams(number=StakeLimits(maximum, maximum))
+    rules = rules_in_hand(valid_rules(encode_choice(CRAPS, options)), 1)
+    for point in options.points:
+        board, _ = rules.advance(rules.opening_board(), SUMS.index(point))
+        for kind in BUY, LAY:
+            assert maximum - 6 < nearest_amount(rules, board, {}, BetKey(kind, point), CHIPS_MAX)
 
 
 def test_house_edge_of_a_match_is_checked_for_the_bets_that_it_offers() -> None:

@@ -7,7 +7,7 @@
 export const RULES_FIELD = 13;
 
 /** The position of the parameter `hands`, and how a match raises the options in `limits` (R33). */
-export const MATCH = {"handsField": 18, "factors": [2, 4, 8, 12, 20, 30, 40, 50, 60, 80], "stakesMax": 3, "limits": ["line", "number", "field", "center", "feature"]};
+export const MATCH = {"handsField": 18, "factors": [2, 4, 8, 12, 20, 30, 40, 50, 60, 80], "stakesMax": 3, "unitMax": 6, "limits": ["line", "number", "field", "center", "feature"]};
 
 /**
  * By game number. `defaults` has the house options in wire order, and `limits` names one of them.

@@ -76,7 +76,9 @@ function rulesOf(choice) {
 function withRaisedLimits(options, factor) {
   const raised = MATCH.limits.map((name) => {
     const [minimum, maximum] = options[name];
-    return [name, [1, MATCH.stakesMax].map((n) => Math.min(n * factor * minimum, maximum))];
+    const [least, most] = [1, MATCH.stakesMax].map((n) => Math.min(n * factor * minimum, maximum));
+    const room = name === "number" ? MATCH.unitMax - 1 : 0; // For an amount that pays in full.
+    return [name, [Math.max(1, Math.min(least, most - room)), most]];
   });
   return { ...options, ...Object.fromEntries(raised), vig_rounding: VIG_DOWN, vig_minimum: 0 };
 }

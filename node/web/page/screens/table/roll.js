@@ -168,7 +168,8 @@ export function land(faces) {
   });
   if (isLanding()) return; // A quick series of rolls must not put off the redraw.
   motion.landing = $("thrown").animate(null, duration);
-  motion.landing.onfinish = redraw;
+  // In a task of its own, or else one task would both draw and paint the result (`bench.web`).
+  motion.landing.onfinish = () => setTimeout(redraw);
 }
 
 /**
