@@ -4,7 +4,7 @@ A total that ends the match decides every bet (R33), so nothing is left to cash 
 """
 
 from bisect import bisect_right
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain
 from typing import TypeAlias
@@ -48,9 +48,14 @@ class Finale:
         players: Sequence[PlayerView],
         largest_bets: Sequence[BetView],
         gains: Mapping[BetView, _Gains],
+        contracts: Container[BetView],
     ) -> None:
-        """Rank `players`, given the `gains` of their bets and of the largest that are open."""
-        self._players, self._largest_bets, self._gains = players, largest_bets, gains
+        """Rank `players`, given the `gains` of their bets and of the largest that are open.
+
+        `contracts` are the bets that cannot be taken down.
+        """
+        self._players, self._largest_bets = players, largest_bets
+        self._gains, self._contracts = gains, contracts
         self._bets: list[tuple[BetView, ...]] = []
         for player in players:  # The contract bets of a restored seat stay at its earlier slot.
             earlier = self._bets[player.replaces[0]] if player.replaces else ()
@@ -71,10 +76,11 @@ class Finale:
         return Ending(total, tuple(names[:WINNERS_NAMED]), len(names), best, is_safe)
 
     def _can_be_caught(self, winner: int, net: int, total: int) -> bool:
-        """Assume that the others have the chips for every bet, and take down every losing one."""
+        """Assume that the others have the chips for any bet, and take down what would lose."""
 
         def won(bets: Iterable[BetView]) -> int:
-            return sum(max(0, self._gains[bet][TOTALS.index(total)]) for bet in bets)
+            results = ((bet, self._gains[bet][TOTALS.index(total)]) for bet in bets)
+            return sum(chips for bet, chips in results if chips > 0 or bet in self._contracts)
 
         open_kinds, reach = [bet.kind for bet in self._largest_bets], won(self._largest_bets)
         return any(
@@ -103,7 +109,8 @@ def _latest_finale(
     for bet in (*bets, *largest_bets):
         visible = rules.visible_board(board, (BetKey(bet.kind, bet.number),))
         gains[bet] = _gains(rules, visible, rake_bp, bet)
-    return Finale(players, largest_bets, gains)
+    contracts = {bet for bet in bets if rules.is_contract(board, BetKey(bet.kind, bet.number))}
+    return Finale(players, largest_bets, gains, contracts)
 
 
 def _largest_bets(rules: GameRules, board: Board) -> Iterator[BetView]:

@@ -276,9 +276,9 @@ class Truth:
         return winners | {"total": total, "net": best, "is_out_of_reach": is_safe}
 
     def _net_with_line_bets(self, slot: int, total: int) -> int:
-        line = (bet for bet in self.bets.get(slot, ()) if bet.kind in {PASS, DONT_PASS})
+        gains = {bet.kind: finale_gains(bet)[total] for bet in self.bets.get(slot, ())}
         net: int = self.players[slot]["net"]
-        return net + sum(max(0, finale_gains(bet)[total]) for bet in line)
+        return net + gains.get(PASS, 0) + max(0, gains.get(DONT_PASS, 0))
 
     def _most_on_cards(self, total: int) -> int:
         """Return what all bets that are still open would win on `total`, at their maximum."""

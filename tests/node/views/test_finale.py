@@ -81,7 +81,7 @@ def test_prediction_is_the_result_of_really_rolling_each_total(seed: int) -> Non
     assert [replace(each, is_out_of_reach=False) for each in part.state.finale] == endings
 
 
-@pytest.mark.parametrize(("total", "reach"), [(4, 1_200), (7, 150)])
+@pytest.mark.parametrize(("total", "reach"), [(4, 1_200), (7, -150)])
 @pytest.mark.parametrize("margin", [0, 1])
 def test_winner_is_out_of_reach_only_beyond_the_most_that_all_cards_win(
     total: int, reach: int, margin: int
@@ -89,9 +89,9 @@ def test_winner_is_out_of_reach_only_beyond_the_most_that_all_cards_win(
     game = last_hand()
     game.bet(1, CrapsBet.PASS, 300)
     game.roll(outcome_of(1, 3))
-    first, *others = (view := view_of(game)).players
+    first, second, *_ = (view := view_of(game)).players
     leader = replace(first, net=reach + margin, is_ranked=True)
-    endings = part_of(replace(view, players=(leader, *others))).state.finale
+    endings = part_of(replace(view, players=(leader, second))).state.finale
     assert {each.total: each.is_out_of_reach for each in endings}[total] == bool(margin)
 
 

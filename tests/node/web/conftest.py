@@ -275,15 +275,15 @@ def visit(browser: Browser) -> Iterator[Visit]:
 ROUNDS_MAX = 600
 """Rounds of taps before `play_one_roll` gives up. They take at least a minute."""
 TAP_JS = """(primary) => {
-  const [, pick] = /^Pick a (side|bet)/.exec(primary.textContent) ?? [];
-  document.getElementById({ side: "bet-pass", bet: "bet-field" }[pick] ?? "primary")?.click();
+  const mustPick = primary.textContent.startsWith("Tap a card");
+  document.getElementById(mustPick ? "bet-field" : "primary")?.click();
 }"""
 
 
 def play_one_roll(address: str, *players: Page) -> None:
     """Tap every player's primary button until the server at `address` reports a new roll.
 
-    A player who is asked to pick a bet takes Pass to roll on a come-out, and otherwise the Field.
+    A player who is asked to tap a card takes One roll.
     """
     before = roll_count(address)
     for _ in range(ROUNDS_MAX):

@@ -29,6 +29,7 @@ from tests.node.web.staged_matches import (
     FINALE,
     LAST_HAND,
     OPENING,
+    RIVALS,
     RULES,
     SHORTEST,
     TARGET,
@@ -74,6 +75,9 @@ def test_phone_shows_one_score_the_leader_and_what_the_two_totals_do(show: Open)
     expect(page.locator(".forecast li")).to_have_text(["On 6: +136", "On 7: −120"])
     expect(page.locator("#bet-buy-6 .my-chip")).to_have_text("120")
     expect(page.locator(".outlook, .stack, #race")).to_have_count(0)
+    page = show(OPENING, RULES)
+    page.set_viewport_size(PHONE)
+    expect(page.locator(".advice")).to_have_text("Hand 3 of 5 · The stakes are now 40.")
 
 
 def test_finale_shows_places_and_asks_done_betting_unless_it_is_quick(show: Open) -> None:
@@ -84,7 +88,10 @@ def test_finale_shows_places_and_asks_done_betting_unless_it_is_quick(show: Open
     expect(page.locator("#rail button")).to_have_count(0)
     send(page, replace(FINALE, match=replace(LAST_HAND, is_quick=False)), RULES)
     expect(page.locator("#rail button")).to_have_text(["Done betting"])
+    send(page, replace(FINALE, players=(RIVALS[0], replace(RIVALS[0], name="Ben"))), RULES)
+    expect(page.locator(".forecast b")).to_have_text(["tied for 1st"] * 2)
     send(page, replace(OPENING, match=replace(LAST_HAND, is_over=True, ending_totals=())), RULES)
+    expect(page.locator("#headline")).to_have_text("7 came first")
     expect(page.locator("#felt")).to_have_text("And the winner is…")
     expect(page.locator("#race")).to_have_count(0)
 
@@ -145,7 +152,11 @@ def test_each_result_has_a_meaning_in_place_of_the_call(show: Open) -> None:
         (OPENING, "7 came first", "You lost 120."),
         (match({}, 0, "12", {"dont": 40}), "3 at once: Ben loses the roll", "You won 40."),
         (match({}, 0, "24 33", {"dont": -40}), "6 came first", "You lost 40."),
-        (match({}, 0, "66", {"dont": 0}), "12 at once: Ben loses the roll", "Bet returned."),
+        (
+            match({}, 0, "66", {"dont": 0}),
+            "12 at once: Ben loses the roll",
+            "Bet returned. A bet against ties on 12.",
+        ),
     ):
         send(page, view, RULES)
         expect(page.locator("#headline")).to_have_text(headline)
@@ -233,7 +244,8 @@ def test_every_stage_fits_the_smallest_phone(show: Open, context: BrowserContext
     for view in (
         replace(OPENING, players=(replace(anna, is_ranked=False), *others), validator_slots=(0,)),
         replace(craps, recent_rolls=(replace(craps.recent_rolls[0], shooter=6),)),
-        replace(OPENING, shooter=0, roll_allowed_ms=1),
+        replace(OPENING, shooter=0, roll_allowed_ms=1, match=replace(LAST_HAND, ending_totals=())),
+        match({}, 0, "66", {"dont": 0}),
         replace(OPENING, players=(replace(anna, stack=0, rebuy=1_000), *others)),
         replace(TARGET, paused=True, paused_by="Maximilian Featherstone"),
         replace(TARGET, roll_allowed_ms=900_000),

@@ -228,7 +228,8 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
     # The page stores these rules, and reads them on the join form of the group's next table.
     liar.tell(lambda state: state.update(terms=5))
     guest = page.evaluate_handle("import(new URL('net/guest.js', location))")
-    assert guest.evaluate("(guest) => guest.changedTerms({terms: ['New']})") == ["New"]
+    changed = "(guest) => guest.changedTerms({terms: ['New'], term_texts: {}})"
+    assert guest.evaluate(changed) == ["New"]
 
     # The number 0 would stand for any roll.
     liar.tell(lambda state: state["view"].update(rolls=-1))

@@ -80,7 +80,7 @@ def test_race_shows_the_lead_and_what_each_player_has_riding(show: Open) -> None
     expect(page.locator(".race-place")).to_have_text(["1", "2", "3", "\u2013"])
     expect(page.locator("#racer-1 .riding span")).to_have_text(["+80 on 7"])
     expect(page.locator("#race .side")).to_have_text(["7 first", "6 first", "6 first"])
-    ben, anna, carla = page.locator(".track b").evaluate_all(
+    ben, anna, carla, _ = page.locator(".track b").evaluate_all(
         "(bars) => bars.map((bar) => bar.offsetWidth)"
     )
     assert (ben - anna) / (anna - carla) == pytest.approx(70 / 50, rel=0.1)
@@ -91,7 +91,7 @@ def test_nobody_leads_from_below_an_unranked_player_with_bets(show: Open) -> Non
     unranked = replace(ANNA, net=0, is_ranked=False)
     page = show(replace(MATCH, players=(unranked, CARLA)), query=BIG)
     expect(page.locator("#felt h2")).to_have_text("Nobody leads yet")
-    expect(page.locator(".track")).to_have_text(["\u221230", ""])
+    expect(page.locator(".track")).to_have_text(["\u221230", "0"])
     send(page, replace(MATCH, players=(replace(unranked, bets=()), CARLA)))
     expect(page.locator("#felt h2")).to_have_text("Carla leads")
 

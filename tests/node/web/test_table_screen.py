@@ -134,6 +134,7 @@ def test_phones_start_the_match_and_the_next_one(
     ben.get_by_role("button", name="Again").click()
     for page in screen, ben, cleo:
         expect(page.get_by_text("Tapped Again: Ben. 1 more player is needed.")).to_be_visible()
+    expect(ben.get_by_text("Tapped Again: Ben.")).to_be_in_viewport(ratio=0.99)
     assert_accessible(screen)
     cleo.get_by_role("button", name="Again").click()
     anna.wait_for_view(

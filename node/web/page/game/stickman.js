@@ -146,7 +146,9 @@ function needsBetToRejoin(game) {
  * @param {string} result
  */
 function hintOf(game, result) {
+  if (game.view.match?.is_over) return "";
   if (game.rolling) return t("table.hint.noMoreBets");
+  if (result === t("plain.tie")) return t("plain.tieRule", { n: game.bar });
   if (isLastCall(game) && game.hasPuck && !result) return t("table.hint.lastHand");
   // A tentative shooter is not named, because another player's bet may still take the dice.
   const shooter = game.view.shooter_tentative ? null : game.shooter;
@@ -227,7 +229,7 @@ function noticeKey(game) {
   if (game.isInOtherTab) return "otherTab";
   if (game.view.next_game.removed_by.length) return game.isRemoved ? "removedBy" : "hostRemoved";
   if (game.isRemoved) return game.isReplaced ? "replaced" : "removed";
-  if (game.view.match?.is_over) return "matchOver";
+  if (game.view.match?.is_over) return ""; // The last roll stays until the podium.
   if (game.view.ended) return game.view.minutes_left === 0 ? "timeUp" : "ended";
   if (game.connectionError) return outageOf(game);
   if (!game.isMember && !isBigScreen) return "syncing";

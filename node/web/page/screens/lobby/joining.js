@@ -168,7 +168,8 @@ function renderLobby({ lobby, isOffline = false }) {
   const awaiting = !mayStart && h("p.awaiting", t("lobby.waitingForStart", { host }));
   const others = isCrowd ? h("h2", playerCount(lobby.count - tables)) : arrivals({ ...lobby, you });
   const footer = h("footer.wood", others, h("small", termsLine(lobby)), awaiting, leaveButton());
-  const startBar = mayStart && h("div.start-bar wood", tapButton(start, captioned("lobby.start")));
+  const startTexts = [t("lobby.start.label"), playerCount(lobby.count - tables)];
+  const startBar = mayStart && h("div.start-bar wood", tapButton(start, startTexts));
   const middle = welcome({ ...lobby, you, host }, mayStart ? "first" : "joined");
   return guestScreen(lobby.table, middle, footer, startBar);
 }

@@ -12,6 +12,8 @@ import { primaryButton, rowText, singleClick } from "../../ui/controls.js";
 import { closeSheet, openSheet, toast } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { chipRow } from "./chips.js";
+import { roomyScreen } from "./felt.js";
+import { handDetail, handName } from "./match_board.js";
 import { raceRows, soleLeader } from "./race.js";
 import { state } from "./state.js";
 
@@ -50,7 +52,7 @@ function card(name) {
   const isShort = affordableStake(game, name, Infinity) && !affordableStake(game, name);
   const limit = t(isShort ? "plain.tooFewChips.label" : "plain.atLimit.label");
   const advice = t(isShort ? "plain.tooFewChips.hint" : "plain.atLimit.hint");
-  const refusal = blockedReason(game) || (n ? "" : advice);
+  const refusal = blockedReason(game) || (n ? "" : `${titleOf(name)}: ${advice}`);
   const isGuarded = Boolean(cards.guardTimer);
   const wins = t(area.win ? "table.odds.wins" : "plain.winsAtLeast", { n: profit(area, n) || n });
   const price = t(stakes.length ? "plain.addToBet" : "table.placeBet", { n });
@@ -94,14 +96,23 @@ function forecast(n) {
   const [chips] = game.outlook[n - LOWEST_TOTAL] ?? [0];
   const place = game.places[n - LOWEST_TOTAL];
   const isGood = place ? place === 1 : chips > 0;
-  const tone = isGood ? "wins" : chips < 0 ? "loses" : "";
-  const finish = place === 1 ? "plain.finishFirst" : "plain.finish";
+  const tone = isGood ? "wins" : !place && chips < 0 ? "loses" : "";
+  const isShared = game.finale.some((ending) => ending.total === n && ending.winner_count > 1);
+  const finish = place === 1 && isShared ? "plain.finishTied" : "plain.finish";
   return h(
     `li.${tone}`,
     h("span", t("plain.onTotal", { n })),
     " ",
     h("b", place ? t(finish, { place: ordinal(place) }) : signed(chips)),
   );
+}
+
+/** Return the question of this roll, or announce a hand if no race does. @param {Api<"MatchView">} match */
+function adviceLine(match) {
+  const { point, decision } = game;
+  if (decision === "sevenOut" && !roomyScreen.matches)
+    return h("p.advice new-hand", `${handName(match)} · ${handDetail(match)}`);
+  return h("p.advice", t(point ? "plain.advice.target" : "plain.advice.noTarget", { n: point }));
 }
 
 /** Return the names of the viewer's bets that can be taken back. */
@@ -171,11 +182,10 @@ export function drawCards(match) {
   updatePrices(offered);
   const { point, isMember, displayedBets, places } = game;
   const hasForecast = point && (Object.keys(displayedBets).length || places.some(Boolean));
-  const advice = t(point ? "plain.advice.target" : "plain.advice.noTarget", { n: point });
   patch(
     $("felt"),
     isMember && score(),
-    hasForecast ? h("ul.forecast", [point, 7].map(forecast)) : h("p.advice", advice),
+    hasForecast ? h("ul.forecast", [point, 7].map(forecast)) : adviceLine(match),
     h("div.offers", offered.map(card)),
   );
 }

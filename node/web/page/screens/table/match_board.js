@@ -89,6 +89,10 @@ function announceChanges({ hand, hands }, rows) {
 export const handName = (match) =>
   t(match.hand === match.hands ? "race.lastHand" : "race.hand", match);
 
+/** Return what is new in a hand. @param {Match} match */
+export const handDetail = (match) =>
+  t(match.hand === match.hands ? "race.lastHandRule" : "race.newHand", match);
+
 /** @param {Match} match */
 function progress(match) {
   const steps = Array.from({ length: match.hands }, (_, n) =>
@@ -159,8 +163,7 @@ function leadHeading(rows) {
 function banner(match, rows) {
   if (game.finale.length) return h("ul.finale", finaleCards(rows));
   if (game.decision !== "sevenOut") return null;
-  const detail = t(match.hand === match.hands ? "race.lastHandRule" : "race.newHand", match);
-  return h("div.announcement hbox", h("h2", handName(match)), h("strong", detail));
+  return h("div.announcement hbox", h("h2", handName(match)), h("strong", handDetail(match)));
 }
 
 /** Return who wins on each total or, if it is one player, the next contest. @param {RaceRow[]} rows */

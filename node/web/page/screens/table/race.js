@@ -2,7 +2,6 @@
 
 import { LISTED_MAX, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
-import { total } from "../../lib/total.js";
 import { hasText, t } from "../../texts/catalog.js";
 import { $, h } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
@@ -14,8 +13,8 @@ import { state } from "./state.js";
 
 const LOWEST_TOTAL = 2;
 const TOTALS_BY_CHANCE = [7, 6, 8, 5, 9, 4, 10, 3, 11, 2, 12];
-/** @type {Record<string, number>} The bets with the shooter, and those against. */
-const SIDES = { pass: 1, buy: 1, dont: -1, lay: -1 };
+/** @type {Record<string, string>} */
+const SIDES = { pass: "with", buy: "with", dont: "against", lay: "against" };
 const CROWD_ROWS = 12;
 const TALL_ROWS_MAX = 4;
 const SCALE_STAKES_MIN = 5; // A small lead must look small.
@@ -66,16 +65,15 @@ export const nameTag = ({ name, color, slot, ready }) =>
       h("i.up", { role: "img", "aria-label": t("race.done") }, "✓"),
   );
 
-/** Return the card on which a player has more chips than on the opposite one. @param {RaceRow} row */
+/** Return the card on which a player has bet. @param {RaceRow} row */
 function sideOf({ bets }) {
-  const balance = total(bets.map(({ name, stake }) => stake * (SIDES[name.split(" ")[0]] ?? 0)));
-  const hasSides = bets.some(({ name }) => name !== "field");
-  if (!balance) return h("b.side", t(hasSides ? "race.sides.both" : "plain.bets.field.title"));
+  const sides = [...new Set(bets.flatMap(({ name }) => SIDES[name.split(" ")[0]] ?? []))];
+  if (sides.length !== 1)
+    return h("b.side", t(sides.length ? "race.sides.both" : "plain.bets.field.title"));
   const [withKey, againstKey] = game.point
     ? ["plain.bets.buy.title", "plain.bets.lay.title"]
     : ["race.sides.with", "race.sides.against"];
-  const style = balance > 0 ? "with" : "against";
-  return h(`b.side ${style}`, t(balance > 0 ? withKey : againstKey, { n: game.point }));
+  return h(`b.side ${sides[0]}`, t(sides[0] === "with" ? withKey : againstKey, { n: game.point }));
 }
 
 /** Return a player's side and best result on the next roll, or why they rest. @param {RaceRow} row */
@@ -97,7 +95,7 @@ export function race(rows) {
       { id: `racer-${row.slot}`, "data-seat": row.slot },
       h("b.race-place", row.place || "–"),
       nameTag(row),
-      h("div.track", row.place > 0 && [h("b", signed(row.net)), h("i")]),
+      h("div.track", h("b", signed(row.net)), h("i")),
       h("p.riding", riding(row)),
     );
   });
