@@ -81,7 +81,7 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
     """Try the game against bots, or watch bots play.
 
     Every player has a node of their own on this computer. In a terminal, you take one of the seats,
-    and the table also opens in the app. A game of craps is then a match.
+    and the table also opens in the app. The default game is then a match.
 
     With --rolls or without a terminal, only bots play, and the nodes' databases are compared at the
     end. The exit code is 0 only if all nodes have the same rolls and state root and the total of

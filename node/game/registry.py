@@ -21,7 +21,7 @@ from node.game.craps.match import (
 )
 from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
 from node.game.craps.outlook import outlook as outlook
-from node.game.craps.params import CrapsParams
+from node.game.craps.params import MULTIPLE_MAX, MULTIPLE_SCALE, CrapsParams
 from node.game.craps.rules import GAME_NAME as CRAPS_NAME, load_rules as load_craps
 from node.game.odds import validate_house_edge
 from node.game.options import OptionFormat, StakeLimits, parse_options, rule_help
@@ -35,6 +35,9 @@ OnProgress: TypeAlias = Callable[[Wording], None]
 """A callback that shows the player what they are waiting for. An empty string clears the text."""
 
 CHECKING_EDGES = Text("progress_edges")
+
+ODDS_MULTIPLE_MAX = MULTIPLE_MAX // MULTIPLE_SCALE
+"""The highest limit on odds that a table can have, in flat bets."""
 
 CRAPS = 1
 SICBO = 2

@@ -13,12 +13,11 @@ import msgspec
 import msgspec.inspect
 
 from node.errors import OperatorError, printable_line
-from node.game.craps.option_format import read_odds
-from node.game.craps.params import MULTIPLE_MAX, MULTIPLE_SCALE
 from node.game.options import StakeLimits, rule_help
 from node.game.params import GameParams, dice_text, encode_params
 from node.game.parsing import parse_amount
 from node.game.registry import (
+    ODDS_MULTIPLE_MAX,
     PRESETS,
     OnProgress,
     Preset,
@@ -270,7 +269,7 @@ def _validate_amounts(request: TableRequest) -> Text | None:
 
 def _validate_rules(game: str, entered: Mapping[str, str]) -> Text | None:
     """Check the form's odds and plain numbers, so that the page can translate their problems."""
-    bounds = _bounds(game)
+    bounds, formats = _bounds(game), game_named(game).formats
     for field in _fields(game):
         if field.choices or (text := entered.get(field.name)) is None:
             continue
@@ -279,8 +278,8 @@ def _validate_rules(game: str, entered: Mapping[str, str]) -> Text | None:
             "label": field.label,
             "value": printable_line(text[:VALUE_CHARS_MAX]),
         }
-        if field.name == "odds" and isinstance(read_odds(text), str):
-            return Text("invalid_odds", {**values, "max": MULTIPLE_MAX // MULTIPLE_SCALE})
+        if field.name == "odds" and isinstance(formats[field.name].read(text), str):
+            return Text("invalid_odds", {**values, "max": ODDS_MULTIPLE_MAX})
         if field.name in bounds:
             (low, high), number = bounds[field.name], parse_amount(text)
             if number is None or not low <= number <= high:

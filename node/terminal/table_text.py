@@ -38,7 +38,7 @@ _NBSP = "\xa0"
 PLAYER_ROW_WIDTH = 18
 """Width of a player's row without the name, chips and bets: markers, state and spacing."""
 BETS_IN_HELP_MAX = 10
-"""`help` also explains the bets of a game that has no more kinds than this, such as sic bo."""
+"""`help` also explains the bets of a game that has no more kinds than this."""
 BOARD_WIDTH = 12
 """Width to which each label, such as the point, is padded in the line that shows the board."""
 COMMAND_HELP = (
