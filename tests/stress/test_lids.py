@@ -58,11 +58,11 @@ def test_founder_that_has_signed_goes_back_to_a_table_that_plays_on() -> None:
 
 @pytest.mark.extended
 def test_founder_that_has_signed_learns_the_newer_block_of_one_who_returns() -> None:
-    # Only node 2 gets all votes for the block that closes betting.
+    # Only node 2 gets all votes for the block that closes betting, whose leader is another node.
     unheard = (
-        'kind = "partition", groups = [[2], [0, 1]], oneway = true, at = "20003ms", for = "1h"'
+        'kind = "partition", groups = [[2], [0, 1]], oneway = true, at = "20503ms", for = "1h"'
     )
-    evening = play(party(3, 35, unheard, lid(2, at_ms=21_000), *failed_move(3)))
+    evening = play(party(3, 35, unheard, lid(2, at_ms=21_000), *failed_move(3), roll_ms=20_500))
     assert evening.fate == "roll thrown anew"
     assert evening.times_of("table", "table 2 continues a game: player 0, player 1, player 2")
     assert not evening.times_of("press", "without") + evening.times_of("press", "Cancel")

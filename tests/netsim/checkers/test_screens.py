@@ -40,7 +40,7 @@ UNCHECKED = {
     "It precedes a block. The rules `consent` and `standings` check what a click leads to.": {
         "TableView": "next_game join_requests",
         "AppState": "stage",
-        "LobbyState": "table group chain host is_table hall game players agreement",
+        "LobbyState": "table group chain host is_table hall game players agreement phone_start",
     },
     "The page verifies these bytes itself.": {
         "PageState": "founding_keys",

@@ -55,7 +55,7 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     shows(phone, "You’re in, Anna.")
     for page, row in (screen, "Anna"), (phone, "Anna (you)"):
         expect(page.locator(".arrivals .who")).to_have_text([row])
-        expect(page.get_by_text("1 player is here")).to_be_visible()
+        expect(page.get_by_role("heading", name="1 player is here")).to_be_visible()
     assert "Anna is here on another" in anna.call("app/use-as-table", {"on": False})["error"]
     assert_accessible(screen)
     screen.get_by_role("button", name="Start now").click()
