@@ -282,9 +282,12 @@ class ResultStore:
         if counts:
             self._choose(held.id)
         decided = replace(held, decision=Decision.CONFIRMED if counts else Decision.REJECTED)
-        self._replace(chain_id, merge([*self._tables[chain_id], decided]))
-        kept = [entry.id for entry in self._tables[chain_id]]
-        return result if held.id in kept else kept[0].hex()[:ID_CHARS]
+        merged = merge([*self._tables[chain_id], decided])
+        is_kept = any(entry.id == held.id for entry in merged)
+        if not is_kept:  # A power cut can undo the deletion of its file, but not this decision.
+            self._write(decided)
+        self._replace(chain_id, merged)
+        return result if is_kept else merged[0].id.hex()[:ID_CHARS]
 
     def mark_opened(self, descriptor: Descriptor, chain_id: bytes) -> None:
         """Durably make this the table that counts for its game. Raises `OperatorError`.
@@ -412,7 +415,7 @@ class ResultStore:
         old = self._tables.get(chain_id, [])
         for held in new:
             if held not in old:
-                write_atomic(self._path(held), _TAG, encode(held), replace=True)
+                self._write(held)
         self._tables[chain_id] = new
         self._clear_caches()
         kept = {*map(self._path, new)}
@@ -421,6 +424,9 @@ class ResultStore:
             if path not in kept:
                 with suppress(OSError):  # The next load merges the file away again.
                     system.remove(path)
+
+    def _write(self, held: HeldResult) -> None:
+        write_atomic(self._path(held), _TAG, encode(held), replace=True)
 
     def _path(self, held: HeldResult) -> Path:
         return self._directory / f"{held.id.hex()}{SUFFIX}"

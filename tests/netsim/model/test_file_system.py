@@ -8,10 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from netsim.model.file_system import FILE_SYSTEM, FileSystem, simulated_syncs
+from netsim.model.file_system import FileSystem
 from node import system
 from node.storage.files import write_file
 from node.storage.sqlite_connection import open_writer
+from tests.harness.simulated_disk import simulated_disk
 
 SEEDS = 80  # The rarest state has a probability of 1 in 12.
 OLD, NEW = b"o" * 1024, b"n" * 1024
@@ -22,12 +23,8 @@ def mounted(root: Path, seed: int) -> Iterator[FileSystem]:
     """Yield a new disk that holds the durable file `a`."""
     root.mkdir(parents=True)
     (root / "a").write_bytes(OLD)
-    token = FILE_SYSTEM.set(disk := FileSystem(root, str(seed), lambda: None))
-    try:
-        with simulated_syncs(), disk.mounted():
-            yield disk
-    finally:
-        FILE_SYSTEM.reset(token)
+    with simulated_disk(root, seed) as disk:
+        yield disk
 
 
 def remains(parent: Path, change: Callable[[Path], object]) -> list[str]:

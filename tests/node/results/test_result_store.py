@@ -15,6 +15,7 @@ from node.results.result_keeper import is_stored
 from node.results.result_store import RESULT_BYTES_MIN, ResultStore, Source
 from node.results.standings import Decision, HeldResult, accepted, merge
 from node.results.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, summary_id
+from tests.harness.simulated_disk import simulated_disk
 from tests.node.results.summaries import GROUP, decide_best, key_of, result_of
 
 ME, BOB, EVE = map(key_of, ("me", "bob", "eve"))
@@ -178,6 +179,22 @@ def test_rejected_table_stays_rejected_until_the_player_confirms_it(
     assert counted_after_restart(store, tmp_path) == [FIRST]
     decide_best(store, "second", counts=True)
     assert counted_after_restart(store, tmp_path) == [FIRST, late]
+
+
+def test_rejection_of_a_superseded_result_survives_a_power_cut(tmp_path: Path) -> None:
+    early, later = (result_of("solo", {"eve": net}, height=net) for net in (5, 9))
+    name = summary_id(early.summary).hex()[:ID_CHARS]
+    for seed in range(12):  # A deletion is undone on about half of the seeds.
+        (directory := tmp_path / str(seed)).mkdir()
+        with simulated_disk(directory, seed) as disk:
+            store = ResultStore(directory, ME)
+            assert store.add(FIRST, OWN)
+            assert store.add(early, VERIFIED, EVE)
+            store.decide(name, counts=True)
+            assert store.add(later, VERIFIED, EVE)
+            store.decide(name, counts=False)
+            disk.cut_power()
+        assert counted_after_restart(store, directory) == [FIRST]
 
 
 def test_own_and_unknown_results_cannot_be_rejected(store: ResultStore) -> None:
