@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from consensus.encoding import encode
 from consensus.protocol.effects import BlockLogged, FinalLogged
 from netsim.cluster.genesis import build_signed_table
+from node.app.hosting import plan_table
 from node.cli.main import run_command
 from node.cli.options import command_text
 from node.errors import OperatorError
@@ -19,6 +20,7 @@ from node.game.registry import CHECKING_EDGES
 from node.group.lobby import Screen, Situation, stack_notes
 from node.group.presence import Computer, Terms
 from node.group.roster import Roster
+from node.group.seating import NewTable
 from node.group.stored_tables import store_admitted, store_new_table
 from node.network.address_book import genesis_entries
 from node.replica.genesis import Descriptor
@@ -277,6 +279,22 @@ def test_game_after_an_upgrade_opens_with_the_stack_in_the_result(
     assert "rules of the last game cannot be read" in stop(host)
     descriptor = current_table(anna).descriptor
     assert (descriptor.group, descriptor.stacks) == (old.descriptor.group, (8_400,))
+
+
+@pytest.mark.parametrize(
+    ("hands", "option", "keeps_stacks"),
+    [(0, None, True), (0, False, False), (5, None, False), (5, True, True)],
+)
+def test_next_game_keeps_the_stacks_by_default_unless_it_is_a_match(
+    anna: DataDir, hands: int, option: bool | None, keeps_stacks: bool
+) -> None:
+    add_table(anna, "friday", Status.ENDED)
+    results = ResultStore(anna.results, load_keys(anna.identity).identity.public_key)
+    (last,) = list_games(anna, results)
+    arguments = TableArguments(game="craps", buy_in=10_000, bank=None, rules=(f"hands={hands}",))
+    plan = plan_table("", arguments, 2, last, results, is_new=False, keeps_stacks=option)
+    assert isinstance(plan, NewTable)
+    assert plan.keeps_stacks is keeps_stacks
 
 
 @pytest.mark.process
