@@ -304,8 +304,8 @@ class AccountingChecker:
         idle = (p for p in waiting if session.last_ms[p] < session.since_ms)
         session.idle = {p: None for p in idle if p not in watching}
         had_time = not session.crowd_ms or session.crowd_ms < self._params.betting_max_ms
-        is_missed = caller is None and had_time and not self._params.hands
-        session.could_roll = dict(session.eligible) if is_missed else {}
+        has_timed_out = caller is None and had_time and not self._params.hands
+        session.could_roll = dict(session.eligible) if has_timed_out else {}
 
     def _may_shoot(self, session: SessionModel, bets: Collection[Key]) -> bool:
         return bool(self._params.hands) or self._game.may_shoot(session.point, bets)

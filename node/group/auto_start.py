@@ -1,4 +1,6 @@
-"""When a computer that is the table clicks Start or Play again for its owner (PROTOCOL 15.4).
+"""Let phones start a game at a computer that serves only as their table (PROTOCOL 15.4).
+
+Once enough phones have tapped, the node clicks Start or Play again for its owner.
 
 This module does no I/O and reads no clock. Times are monotonic, in milliseconds.
 """

@@ -655,7 +655,7 @@ class Place(ABC):
         self.next_table = table
         self.group.wake()
 
-    # The click that a table makes for its owner.
+    # Starting a game from the phones.
 
     def tap_start(self, start_id: str, key: bytes, signature: bytes) -> PhoneStart:
         """Count a phone's tap on Start or Again. Raises `OperatorError` as `AutoStart.tap` does."""

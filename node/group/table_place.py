@@ -833,7 +833,10 @@ class TablePlace(Place):
         return with_consequences(view, self._stall.holders, has_left=move.has_left, needed=needed)
 
     def _may_lose_bets(self, founders: Collection[bytes]) -> bool:
-        """A change of validators that is notarized here may already be final elsewhere."""
+        """Return True if a table of `founders` could lack bets that are final.
+
+        The notarized validators count too, because their block may already be final elsewhere.
+        """
         replica = self._runtime.replica
         states = replica.final, replica.notarized
         return any(may_lose_bets(state.membership, founders) for state in states)

@@ -76,7 +76,10 @@ class Finale:
         return Ending(total, tuple(names[:WINNERS_NAMED]), len(names), best, is_safe)
 
     def _can_be_caught(self, winner: int, net: int, total: int) -> bool:
-        """Assume that the others have the chips for any bet, and take down what would lose."""
+        """Return True if another player could reach `net` on `total` by changing their bets.
+
+        Each is assumed to afford the largest bets, and to remove every losing bet that they may.
+        """
 
         def won(bets: Iterable[BetView]) -> int:
             results = ((bet, self._gains[bet][TOTALS.index(total)]) for bet in bets)

@@ -197,7 +197,7 @@ class Player:
             party.decider = index
             party.tables.log.count("decisions")
 
-    def _has_lost_patience(self, *awaited: object) -> bool:
+    def _has_waited_too_long(self, *awaited: object) -> bool:
         """Return True if the player has waited `PATIENCE_SECONDS` for the same thing."""
         if self._waiting[0] != awaited:
             self._waiting = awaited, trio.current_time()
@@ -237,8 +237,8 @@ class Player:
             return self._choose_in_lobby(screen.lobby)
         if screen.stage == "home":
             return self._draw_whim(self._home_whims(screen)) or self._choose_at_home(screen)
-        has_lost_patience = self._has_lost_patience("joining", screen.progress)
-        return buttons.LEAVE_LOBBY if has_lost_patience else None
+        gives_up = self._has_waited_too_long("joining", screen.progress)
+        return buttons.LEAVE_LOBBY if gives_up else None
 
     def _join(self, button: str, friend: str, request: app.JoinTable) -> Press:
         names = [computer.name for computer in self._party.computers]
@@ -280,7 +280,7 @@ class Player:
             keeps_stacks=buttons.says_stacks_are_kept(lobby.terms),
         )  # fmt: skip
         must_agree = not agreement.has_agreed or agreement.must_confirm
-        if self._friends("table") and self._has_lost_patience("lobby"):  # They play elsewhere.
+        if self._friends("table") and self._has_waited_too_long("lobby"):  # They play elsewhere.
             return buttons.LEAVE_LOBBY
         if press := self._draw_whim(buttons.lobby_whims(lobby)) or self._approve(lobby.requests):
             return press
@@ -290,12 +290,12 @@ class Player:
         if self._friends("table") or not must_agree:
             return None
         has_starter = lobby.phone_start and lobby.phone_start.starter
-        if has_starter and not self._has_lost_patience("arrivals"):
+        if has_starter and not self._has_waited_too_long("arrivals"):
             return None
         expected = len(party.computers) + self._scenario.table.guests.count(self.computer.index)
         is_complete = len(lobby.players) >= expected - len(party.outcasts)
         may_start = len(agreement.computers) > 1 or self._scenario.workload.whims
-        if is_complete or (may_start and self._has_lost_patience("arrivals")):
+        if is_complete or (may_start and self._has_waited_too_long("arrivals")):
             start = control.StartGame(agreement.shown, agreement.without)
             return Press("start", "Start now", start, founds=click)
         return None
@@ -419,14 +419,14 @@ class Player:
         asks_phones = (
             game.phone_start and game.phone_start.id and any(p.guest for p in view.players)
         )
-        if asks_phones and not self._has_lost_patience(view.chain, "the phones"):
+        if asks_phones and not self._has_waited_too_long(view.chain, "the phones"):
             return None
         is_first = game.is_roll_held and not (game.has_agreed or game.offer)
-        if is_first and not self._has_lost_patience(view.chain, "the holder of the roll"):
+        if is_first and not self._has_waited_too_long(view.chain, "the holder of the roll"):
             return None
         without = game.without
         if game.has_agreed and not game.must_confirm:
-            if not self._has_lost_patience(view.chain, game.waiting_for, game.disputed):
+            if not self._has_waited_too_long(view.chain, game.waiting_for, game.disputed):
                 return None
             if rejoin or not (without := game.waiting_for or self._take_sides(game.disputed)):
                 return rejoin or buttons.CANCEL_NEXT_GAME

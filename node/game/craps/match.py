@@ -69,14 +69,14 @@ def _limits_in_hand(limits: StakeLimits, hand: int) -> StakeLimits:
 
 def stake_in_hand(rules: GameRules, hand: int) -> int:
     """Return the smallest line bet in `hand` (from 1) of a match with the table's `rules`."""
-    assert type(rules) is CrapsRules, "only craps has matches, and a hand's limits are raised"
+    assert type(rules) is CrapsRules, "a match needs the table's own craps rules, not a hand's"
     return _limits_in_hand(rules.params.line, hand).minimum
 
 
 @lru_cache(maxsize=2 * HANDS_MAX)
 def rules_in_hand(rules: GameRules, hand: int) -> GameRules:
     """Return the rules of `hand` (from 1) of a match with the table's `rules`."""
-    assert type(rules) is CrapsRules, "only craps has matches, and a hand's limits are raised"
+    assert type(rules) is CrapsRules, "a match needs the table's own craps rules, not a hand's"
     kept = {name: getattr(rules.params, name) for name in MATCH_OPTIONS}
     raised = {
         name: _limits_in_hand(value, hand)

@@ -36,6 +36,7 @@ class LiveRequest(Request, frozen=True):
     """Base class of the requests on a live socket. The `tag` of each is its `type`."""
 
     needs_table: ClassVar[bool] = True
+    """False if the request is also answered in a lobby, instead of waiting for the table."""
 
     id: RequestId
 

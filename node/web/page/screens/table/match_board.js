@@ -184,7 +184,8 @@ function finaleCards(rows) {
 }
 
 /**
- * Return the two neighbors whom the last roll would leave closest, or in either order.
+ * Return the two adjacent players in the ranking whose contest is closest. A pair whose order
+ * depends on the last roll comes first, and then the pair that would end with the smallest gap.
  *
  * @param {RaceRow[]} rows
  */
