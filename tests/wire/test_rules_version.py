@@ -22,7 +22,7 @@ import pytest
 import node.game
 from consensus.encoding import Record
 from node.game.craps.params import CrapsParams
-from node.game.registry import CRAPS, NUMBERS, encode_choice, valid_rules
+from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_in_hand, valid_rules
 from node.game.rules import CatalogEntry, GameRules
 from node.replica.genesis import RULES_VERSION
 
@@ -98,8 +98,9 @@ def fingerprints() -> dict[str, str]:
     parts = dict(declarations())
     choices = {name: encode_choice(number) for name, number in NUMBERS.items()}
     choices["crapless"] = encode_choice(CRAPS, CrapsParams(crapless=1))
-    for game, choice in choices.items():
-        rules = valid_rules(choice)
+    games = {game: valid_rules(choice) for game, choice in choices.items()}
+    games["a match"] = rules_in_hand(games["craps"], 1)
+    for game, rules in games.items():
         parts[f"bets of {game}"] = [list(behavior(rules, entry)) for entry in rules.bet_catalog()]
     return {
         name: hashlib.sha256(str(shape(part)).encode()).hexdigest()[:12]
