@@ -432,6 +432,8 @@ async def test_backup_that_lacks_her_last_bet_can_return(tmp_path: Path, is_noti
 async def split(first: list[Player], second: list[Player], *, finishes: bool = False) -> list[str]:
     """Let each side continue while the other is away, and return their tables' ids."""
     await go_home(*second)
+    for player in first:  # Until its link is down, a computer can still appear on the screen.
+        await player.view(lambda view: len(view.offline) == len(second))
     chains = [await play_on(*first)]
     if finishes:
         await end_game(*first)
