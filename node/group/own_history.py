@@ -15,7 +15,7 @@ from node.proofs.checkpoint import Checkpoint
 from node.replica.genesis import Descriptor
 from node.replica.loss_limit import LossLimit
 from node.results.evidence import ResultEvidence
-from node.results.standings import HeldResult, Source
+from node.results.standings import Decision, HeldResult, Source
 from node.results.summary import Status
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.journal import open_for_reading
@@ -100,7 +100,7 @@ class OwnHistory:
         """Return the result with which others have continued `game`, and its table, or None.
 
         The computer `witness` was a validator there. The result is verified and undecided, and
-        takes at most the player's bets.
+        takes at most the player's bets. It is not weaker than one that the player has confirmed.
         """
         candidates = [
             held
@@ -111,7 +111,10 @@ class OwnHistory:
         held = max(candidates, key=lambda held: held.rank, default=None)
         if held is None or held.decision or not held.result.evidence:
             return None
-        if self._results.tally(self._group.id).games[game].takes_more_than_bets(held):
+        tallied = self._results.tally(self._group.id).games[game]
+        has_confirmed = tallied.chosen is not None and tallied.chosen.decision == Decision.CONFIRMED
+        is_weaker = has_confirmed and tallied.states.get(held.id) == "replaced"
+        if is_weaker or tallied.takes_more_than_bets(held):
             return None
         summary = held.summary
         if self._missed is None or self._missed[0].id != held.id:

@@ -17,7 +17,7 @@ from node.lifecycle.node import Hosting, NodeOptions
 from node.network import backoff
 from node.replica.membership import EndGame, SetLocked, SetVote
 from node.results.report import ID_CHARS
-from node.results.summary import Match
+from node.results.summary import Match, Status
 from node.storage.table_file import load_table
 from node.views.table import TableView
 from tests.node.group.groups import (
@@ -60,10 +60,10 @@ def resume(*players: Player) -> None:
 async def play_on(*players: Player) -> str:
     """Continue with just these computers, and return the new table's id."""
     names, old = tuple(player.name for player in players), (await players[0].view()).chain
-    for player in players:
-        await player.view(lambda view: view.next_game.computers == names)
-    for player in players:
-        await player.control.call(NextGame())
+    asked = [await p.view(lambda view: view.next_game.computers == names) for p in players]
+    # While one link replaces another, the latest screen lacks that peer.
+    for player, view in zip(players, asked, strict=True):
+        await player.control.call(NextGame(shown=view.next_game.shown))
     view = await together(*players, after=old)
     await players[0].control.submit(
         (Sit(0),) if not table_of(players[0]).is_seated else (PASS_BET,)
@@ -498,6 +498,38 @@ async def test_majority_is_only_told_and_a_finished_game_never_reopens(
         assert (await together(*players)).chain == larger
         assert counted_tables(anna) == [larger]
         await until(lambda: not any(map(is_told_of_split, players)))
+
+
+async def test_joining_a_next_game_does_not_confirm_the_weaker_of_two_branches(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = await group.table("Anna", "Ben", "Carla")
+        await carla.control.submit((Sit(0), PASS_BET))
+        await go_home(ben, carla)
+        weaker = await play_on(anna)
+        await end_game(anna)
+        await anna.control.call(NextGame(action="new"))
+        await together(anna, after=weaker)
+        await anna.go_home()
+        resume(ben)
+        better = await play_on(ben)
+        for _ in range(5):  # The higher block decides between branches of one size.
+            await ben.control.submit((PASS_BET,))
+        await end_game(ben)
+        resume(carla)
+        results = carla.node.results
+        best = partial(results.best, bytes.fromhex(better))
+        await until(lambda: bool((held := best()) and held.summary.status == Status.ENDED))
+        assert (held := best())
+        results.decide(held.id.hex()[:ID_CHARS], counts=True)
+        await ben.go_home()
+        resume(anna)
+        await until(lambda: bool(results.verified(bytes.fromhex(weaker))))
+        table_of(carla).place.step()
+        await accept(carla, "another game")
+        await together(anna, carla)
+        assert better in counted_tables(carla)
 
 
 def is_told_of_split(player: Player, _step: int = 0) -> bool:
