@@ -2,15 +2,20 @@
 
 from collections.abc import Sequence
 
+from consensus.encoding import digest
 from node.errors import OperatorError
-from node.game.params import decode_params
+from node.game.params import JoinRule, decode_params
+from node.group.presence import Terms
 from node.group.seating import NewTable
-from node.replica.names import name_key
+from node.lifecycle.node import Node
+from node.replica.genesis import NONCE_BYTES
+from node.replica.names import TABLE_MARK, name_key
 from node.results.report import ID_CHARS
 from node.results.result_store import ResultStore
 from node.results.stored_games import StoredGame, find_group, latest_game, previous_params
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import describe_params
+from node.storage.config import Config
 from node.storage.table_file import Table, params_of
 from node.terminal.console import tell
 
@@ -98,3 +103,56 @@ def plan_table(
         name=last.name, params=params, seats=seats, group=last.group, previous=last.chain_id,
         keeps_stacks=keeps_stacks,
     )  # fmt: skip
+
+
+def unattended_terms(name: str, arguments: TableArguments, *, keeps_stacks: bool | None) -> Terms:
+    """Return the terms of an unattended server's games, which inherit nothing from earlier ones.
+
+    The arguments are those of `plan_table`. Raises `OperatorError` if a setting is invalid.
+    """
+    params = arguments.encode(1)
+    decoded = decode_params(params)
+    if decoded.join_rule != JoinRule.CODE:
+        raise OperatorError(
+            "an unattended server seats everybody who has its link: leave out --rule join_rule"
+        )
+    arguments.check_sound(lambda text: tell(str(text)))
+    return Terms(name, params, int(not decoded.hands if keeps_stacks is None else keeps_stacks))
+
+
+def begin_unattended(
+    node: Node, *, config: Config, games: Sequence[StoredGame], group: bytes, is_new: bool
+) -> None:
+    """Make an unattended server resume its unfinished game, or open a lobby for the next one.
+
+    Args:
+        node: The running node, which has no lobby or table yet.
+        config: Its settings.
+        games: Its stored games.
+        group: The id of the group that the operator has chosen, or b"" for the server's own.
+        is_new: Open a lobby even if the last game is unfinished.
+
+    Raises:
+        OperatorError: The keys cannot be created or read.
+    """
+    assert node.options.unattended is not None
+    terms, identity = node.options.unattended.terms, node.create_keys(config).identity.public_key
+    # The id is not random, so that the link survives a restart before the first game.
+    group = group or digest("server-group", identity)[:NONCE_BYTES]
+    last = latest_game(game for game in games if game.group == group)
+    if last is not None and last.unfinished_table and not is_new and _is_sole_table(last):
+        node.resume(config, last.unfinished_table)
+        return
+    plan = NewTable(
+        name=terms.name, params=terms.params, keeps_stacks=bool(terms.keeps_stacks), is_table=True,
+        group=group, previous=last.chain_id if last else b"",
+    )  # fmt: skip
+    node.host(config, plan)
+
+
+def _is_sole_table(game: StoredGame) -> bool:
+    """Return True if a game has only one computer, and that is the table instead of a player."""
+    founders = game.table.descriptor.members if game.table else ()
+    players = game.summary.players if game.summary else ()
+    names = {each.nickname for each in founders} | {each.name for each in players if not each.guest}
+    return len(names) == 1 and names.pop().endswith(TABLE_MARK)

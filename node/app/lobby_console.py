@@ -57,6 +57,8 @@ class LobbyConsole:
     def show(self, change: StageChanged) -> None:
         """Print the lobby's changes: the invite to standard output, the rest to standard error."""
         lobby = self._lobby = change.lobby
+        if self._node.options.unattended is not None:  # It has no reader, and seats no computer.
+            return
         if lobby is not None and lobby.seats > 1 and lobby.invite not in {"", self._invite}:
             self._invite = lobby.invite
             print_invite(lobby.invite, qr=self._qr)

@@ -81,9 +81,11 @@ class NodePages:
     async def invite_guests(self) -> str:
         """Admit browser-only guests, and return the URL at which they join.
 
-        Raises `OperatorError` if the node is not at a table, or the guest server cannot start.
+        Raises `OperatorError` if the guest server cannot start, or if the node is not at a table.
+        An unattended server also admits guests to its lobby.
         """
-        await self.feed.node.at_table()
+        if self.feed.node.options.unattended is None:
+            await self.feed.node.at_table()
         await (await self.wait_for_guests()).open()
         return self.guest_link
 

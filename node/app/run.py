@@ -35,13 +35,20 @@ from node.recording.log_setup import app_log
 from node.runtime.events import Event, EventsDropped, GroupChanged, Notice, StageChanged
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
-from node.storage.files import is_locked
+from node.storage.files import is_locked, read_status_file
 from node.storage.folder import check_folder
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.version_mark import require_no_other_version
 from node.system import has_desktop, is_terminal
-from node.terminal.console import Keyboard, keyboard, print_guest_link, run_terminal, tell
+from node.terminal.console import (
+    Keyboard,
+    keyboard,
+    print_guest_link,
+    print_invite,
+    run_terminal,
+    tell,
+)
 from node.terminal.status_text import QUIT_STOPS_NODE, QuitTexts
 from node.views.wording import as_sentence
 
@@ -83,7 +90,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     @property
     def is_interactive(self) -> bool:
         """True if a person plays at this process's terminal."""
-        return is_terminal(sys.stdin) and not (self.exit_on_eof or self.bot)
+        return is_terminal(sys.stdin) and not (self.exit_on_eof or self.bot or self.node.unattended)
 
 
 @asynccontextmanager
@@ -150,6 +157,11 @@ async def run_node(
         serve = partial(serve_table, node, bot=options.bot)
         nursery.start_soon(node.for_each_table, serve)
         nursery.start_soon(node.for_each_table, servers.serve_phones)
+        if options.node.unattended is not None:  # Its phones wait in the lobby too.
+            with suppress(NoTableError):
+                await _start_servers(node, servers, options, nursery)
+            await node.wait_stopped()
+            return
         async with trio.open_nursery() as lobby:
             if read is not None and not isinstance(node.stage.value, Starting):
                 lobby.start_soon(console.read_commands, read)
@@ -183,7 +195,8 @@ async def _start_servers(
             ) from None
         port = await nursery.start(serve_metrics, Control(node), options.metrics)
         tell(f"Metrics: http://127.0.0.1:{port}/metrics")
-    if options.page_port is not None or options.guests:
+    has_owner = options.node.unattended is None
+    if options.page_port is not None or (options.guests and has_owner):
         link = await servers.page.link(options.page_port or 0, "--page-port")
         await _show_link(link, opens_browser=is_terminal(sys.stdout))
     if options.guests:
@@ -196,7 +209,10 @@ async def _invite_guests(
     pages: "NodePages", task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Admit guests, and print their link now and whenever it changes."""
-    print_guest_link(link := await pages.invite_guests())
+    # A log must not have the link, and a QR code in a journal helps nobody.
+    is_unattended = pages.feed.node.options.unattended is not None
+    show = partial(print_invite, qr=is_terminal(sys.stdout)) if is_unattended else print_guest_link
+    show(link := await pages.invite_guests())
     server = pages.require_guests()
     with pages.feed.node.events.subscribe(GroupChanged) as changes:
         task_status.started()
@@ -205,7 +221,7 @@ async def _invite_guests(
         while True:
             await changes.receive()
             if server.address.value and pages.feed.guest_invite and pages.guest_link != link:
-                print_guest_link(link := pages.guest_link)
+                show(link := pages.guest_link)
 
 
 async def _show_link(link: str, *, opens_browser: bool) -> None:
@@ -331,6 +347,8 @@ async def attach_terminal(
         await _show_link(links.owner, opens_browser=is_terminal(sys.stdout))
         if options.guests:
             print_guest_link(links.guests)
+        if read_status_file(data_dir.lobby):  # The page shows a lobby, but the terminal cannot.
+            return
     async with keyboard() as read:
         while not await _play_remotely(client, read, quit_texts):
             tell("\n  The node has stopped. Reconnecting...")

@@ -11,7 +11,12 @@ import click
 import trio
 from msgspec.structs import replace
 
-from node.app.hosting import game_to_follow, plan_table
+from node.app.hosting import (
+    begin_unattended,
+    game_to_follow,
+    plan_table,
+    unattended_terms,
+)
 from node.app.run import RunOptions, run_node
 from node.app.signals import run_until_ended
 from node.bots.strategies import check_strategy
@@ -27,19 +32,20 @@ from node.cli.options import (
     unlock,
 )
 from node.cli.run_options import NodeCommand, run_options
-from node.cli.table_options import table_options
+from node.cli.table_options import given_options, table_options
 from node.errors import OperatorError, printable_line
 from node.game.params import decode_params
 from node.game.registry import valid_rules
 from node.group.desk import Approves
 from node.group.seating import NewTable, report_version
 from node.group.stored_tables import read_games
+from node.group.unattended import GAMES_KEPT, Unattended
 from node.lifecycle.node import Node, NodeOptions
 from node.network.invite import Invite, OtherRulesError
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
 from node.results.result_store import ResultStore
-from node.results.stored_games import StoredGame, hides_address
+from node.results.stored_games import StoredGame, find_group, hides_address
 from node.settings.new_table import default_table_name
 from node.settings.table_arguments import TableArguments
 from node.storage.config import Config, DataDir
@@ -86,6 +92,14 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
     "By default they keep them, except for a match.",
 )  # fmt: skip
 @click.option("--qr", is_flag=True, help="Also show the invite as a QR code.")
+@click.option(
+    "--unattended", is_flag=True,
+    help="Serve phones with nobody at this computer, and start and end their games automatically.",
+)  # fmt: skip
+@click.option(
+    "--keep-games", type=WholeNumber(min=1), default=GAMES_KEPT, show_default=True, metavar="N",
+    help="With --unattended: count the latest N games in the standings, and archive the others.",
+)  # fmt: skip
 @table_options
 @player_options
 @run_options
@@ -98,6 +112,8 @@ def host(
     new_game: bool,
     keep_stacks: bool | None,
     qr: bool,
+    unattended: bool,
+    keep_games: int,
     table_args: TableArguments,
     nickname: str | None,
     listen: str | None,
@@ -113,15 +129,28 @@ def host(
     unfinished game. If that game has ended, or with --new-game, it opens the group's next game, by
     default with the same rules.
 
+    With --unattended, this computer takes no seat, and prints a link for phones instead. The
+    command is then the same at every start, and changed options apply from the next game.
+
     Run `bitcraps rules` for the limits, timers and house rules that --rule can change.
     """
+    _check_unattended(is_unattended=unattended)
     with input_validation():
         if name is not None and (problem := validate_name("table name", normalize_name(name))):
             raise OperatorError(problem)
-        config, keys = _load_player(data_dir, options, nickname, listen, public)
+        asks = options.is_interactive and not unattended
+        config, keys = _load_player(data_dir, nickname, listen, public, asks=asks)
     results, games = _read_games(data_dir, keys)
+    title = normalize_name(name or default_table_name(config.nickname))
+    if unattended:
+        with input_validation():
+            terms = unattended_terms(title, table_args, keeps_stacks=keep_stacks)
+            chosen = find_group(games, group).group if group else b""
+        node = replace(options.node, unattended=Unattended(terms=terms, games_kept=keep_games))
+        serve = partial(begin_unattended, config=config, games=games, group=chosen, is_new=new_game)
+        _run(data_dir, keys, replace(options, node=node, guests=True), serve)
+        return
     with input_validation():
-        title = normalize_name(name or default_table_name(config.nickname))
         last = game_to_follow(games, results, None if new_game and name is None else title, group)
         plan = plan_table(
             title, table_args, seats, last, results, is_new=new_game, keeps_stacks=keep_stacks
@@ -145,15 +174,30 @@ def host(
     _run(data_dir, keys, options, begin)
 
 
+def _check_unattended(*, is_unattended: bool) -> None:
+    """Raise `click.UsageError` if an option needs `--unattended`, or contradicts it."""
+    if not is_unattended and given_options("keep_games"):
+        raise click.UsageError("--keep-games needs --unattended")
+    if is_unattended and (given := given_options("seats", "bot", "admit_all", "no_vote", "qr")):
+        option = min(given).replace("_", "-")
+        raise click.UsageError(
+            f"--unattended seats only phones with its link: leave out --{option}"
+        )
+
+
 def _load_player(
     data_dir: DataDir,
-    options: RunOptions,
     nickname: str | None,
     listen: str | None,
     public: Sequence[str],
+    *,
+    asks: bool,
 ) -> tuple[Config, Keys | None]:
-    """Return the player's settings and keys. The keys are None if they do not exist yet."""
-    ask = ask_nickname if options.is_interactive else None
+    """Return the player's settings and keys. The keys are None if they do not exist yet.
+
+    With `asks`, a new player is asked for a nickname.
+    """
+    ask = ask_nickname if asks else None
     config = player_config(data_dir, nickname, listen, public, ask_nickname=ask)
     return config, None if is_new_player(data_dir) else unlock(data_dir)
 
@@ -210,7 +254,7 @@ def join(
     agree to its rules and players. Without a terminal, the node agrees by itself.
     """
     with input_validation():
-        config, keys = _load_player(data_dir, options, nickname, listen, public)
+        config, keys = _load_player(data_dir, nickname, listen, public, asks=options.is_interactive)
     _, games = _read_games(data_dir, keys)
     with input_validation():
         current = next((game.unfinished_table for game in games if game.is_current), None)

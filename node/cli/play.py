@@ -22,6 +22,7 @@ from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.lifecycle.node import Node, NodeOptions
 from node.storage.config import DataDir, read_config
+from node.storage.files import read_status_file
 from node.storage.table_file import rules_of
 from node.terminal.console import print_answer
 from node.terminal.script import run_line
@@ -96,8 +97,9 @@ def play(
             raise click.UsageError("-c starts nothing, so it takes no other option than --data")
         run_until_ended(partial(_run_lines, data_dir, lines))
         return
-    with input_validation():
-        require_table(data_dir)
+    if not ((page_port is not None or guests) and read_status_file(data_dir.lobby)):
+        with input_validation():
+            require_table(data_dir)
     options = RunOptions(
         node=NodeOptions(votes=not no_vote, bluetooth=bluetooth), page_port=page_port, guests=guests
     )

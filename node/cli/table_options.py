@@ -13,7 +13,7 @@ import click
 from click.core import ParameterSource
 
 from node.cli.options import WholeNumber, data_option, input_validation
-from node.game.registry import NUMBERS
+from node.game.registry import NUMBERS, PRESETS
 from node.settings.defaults import BANK_MIN, BUY_IN, BUY_INS_PER_BANK
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import parse_params
@@ -41,8 +41,12 @@ rules_option = click.option(
 
 
 def table_options(command: Callable[..., R]) -> Callable[..., R]:
-    """Add `--game`, `--buy-in`, `--bank` and `--rule`, collected in the parameter `table_args`."""
+    """Add the options of `TableArguments` to a command, collected in the parameter `table_args`."""
 
+    @click.option(
+        "--preset", type=click.Choice([preset.id for preset in PRESETS]),
+        help="Use the rules of this choice in the app. The other options change them.",
+    )  # fmt: skip
     @game_option
     @click.option(
         "--buy-in", type=WholeNumber(min=1), default=BUY_IN, show_default=True, metavar="CHIPS",
@@ -57,14 +61,18 @@ def table_options(command: Callable[..., R]) -> Callable[..., R]:
     @wraps(command)
     def with_table_args(
         *args: object,
+        preset: str | None,
         game: str,
         buy_in: int,
         bank: int | None,
         rules: tuple[str, ...],
         **rest: object,
     ) -> R:
-        given = _given("game", "buy_in", "bank")
+        given = given_options("game", "buy_in", "bank")
         table_args = TableArguments(game=game, buy_in=buy_in, bank=bank, rules=rules, given=given)
+        if preset is not None:
+            with input_validation():
+                table_args = table_args.with_preset(preset)
         return command(*args, table_args=table_args, **rest)
 
     return with_table_args
@@ -90,7 +98,7 @@ def params_options(command: Callable[..., R]) -> Callable[..., R]:
     def with_params(
         data_dir: DataDir, table: Path | None, game: str, rules: Sequence[str], **rest: object
     ) -> R:
-        is_explicit = _given("game", "rules")
+        is_explicit = given_options("game", "rules")
         if table is not None and is_explicit:
             raise click.UsageError(
                 "--table already sets the game and rules: leave out --game and --rule"
@@ -108,7 +116,7 @@ def params_options(command: Callable[..., R]) -> Callable[..., R]:
     return with_params
 
 
-def _given(*names: str) -> frozenset[str]:
+def given_options(*names: str) -> frozenset[str]:
     """Return those of the current command's parameters `names` that are on the command line."""
     source_of = click.get_current_context().get_parameter_source
     return frozenset(name for name in names if source_of(name) is ParameterSource.COMMANDLINE)

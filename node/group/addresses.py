@@ -5,7 +5,7 @@ a result of `address_group`, or `RELAY`. The list belongs to one group and never
 """
 
 from collections import Counter
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from itertools import islice
 from pathlib import Path
 
@@ -38,7 +38,8 @@ class Addresses:
     """The address of each phone that this node has let in, and the state of each address.
 
     A key keeps its first address, and counts even after it has withdrawn or lost its seat. So
-    neither a race, a new game nor another network gives an address its seats again.
+    neither a race, a new game nor another network gives an address its seats again. Only an
+    unattended server calls `release`.
     """
 
     def __init__(
@@ -80,6 +81,16 @@ class Addresses:
             self._counts[address] -= 1
             if not self._counts[address]:
                 del self._counts[address]
+
+    def release(self, staying: Collection[bytes]) -> None:
+        """Give the addresses the seats of all other keys back. Those of a blocked one stay."""
+        kept = {
+            identity: address
+            for identity, address in self._addresses.items()
+            if identity in staying or self.is_blocked(identity)
+        }
+        self._is_saved &= kept == self._addresses
+        self._addresses, self._counts = kept, Counter(kept.values())
 
     def state_of(self, address: str) -> AddressState:
         """Return the player's decision on an address."""

@@ -81,7 +81,7 @@ _COMPUTER_POOLS = {
 
 
 class Approves(enum.IntEnum):
-    """Whose join requests an unattended node approves without asking its player."""
+    """Whose join requests a node approves without asking its player."""
 
     NOBODY = 0
     INVITED = 1
@@ -187,13 +187,18 @@ class Desk:
     """
 
     def __init__(
-        self, approves: Approves = Approves.NOBODY, addresses: Addresses | None = None
+        self,
+        approves: Approves = Approves.NOBODY,
+        addresses: Addresses | None = None,
+        *,
+        is_unattended: bool = False,
     ) -> None:
         """Start with an empty queue of join requests.
 
-        `approves` selects the applicants that the node approves without asking its player.
+        `approves` selects the applicants that the node approves without asking its player. A desk
+        that `is_unattended` refuses every request about which it would have to ask.
         """
-        self.approves = approves
+        self.approves, self._is_unattended = approves, is_unattended
         self.addresses = Addresses() if addresses is None else addresses
         self.declines_hall = False
         self._queue, self._arrivals = RequestQueue(), itertools.count()
@@ -368,7 +373,8 @@ class Desk:
             return None
         if request.new_seat and (holder := self._name_holder(venue, phone)) is not None:
             self.withdraw(phone.identity)
-            return NameTaken(holder.nickname, self.free_name(venue, phone), bool(holder.guest))
+            may_restore = bool(holder.guest) and not self._is_unattended
+            return NameTaken(holder.nickname, self.free_name(venue, phone), may_restore)
         if isinstance(answer, Held):
             return answer
         if isinstance(answer, Answer):
@@ -443,6 +449,8 @@ class Desk:
         host, membership = _own_name(venue).removesuffix(TABLE_MARK), venue.membership
         if self._exceeds_address(venue, new):
             self._held_until_ms[new.source] = new.expires_ms
+            if self._is_unattended:
+                return Held(Text("held_address_until_next_game"))
             return Held(Text("held_for_address", {"host": host}))
         if new.pool != Pool.ARRIVALS or membership.is_hall:
             return None
@@ -453,6 +461,8 @@ class Desk:
         queued = len(self._queue.pool(Pool.ARRIVALS))
         if (queued if venue.seats else membership.guest_count) >= PARTY_GUESTS_MAX:
             self._hall_wanted_until_ms = new.expires_ms
+            if self._is_unattended:
+                return Held(Text("held_until_next_game"))
             if self.declines_hall:
                 return Held(Text("held_until_seat_free", {"count": PARTY_GUESTS_MAX, "host": host}))
             return Held(Text("held_for_hall", {"count": PARTY_GUESTS_MAX, "host": host}))
@@ -467,7 +477,8 @@ class Desk:
         if not phone.guest or phone.replaces or new.request.claims_place:
             return False
         has_played = phone.identity in self._last_phones or venue.roster.knows(Entry.of(phone))
-        is_new = not has_played and phone.identity not in self.addresses
+        # An unattended server releases keys, which then count again.
+        is_new = (self._is_unattended or not has_played) and phone.identity not in self.addresses
         return is_new and self.addresses.is_full(new.source)
 
     def _enqueue(self, venue: Venue, new: Waiting, now_ms: int) -> Wording:
@@ -572,6 +583,8 @@ class Desk:
             return Text("join_address_removed", {"host": host})
         if refusal := _table_refusal(venue, applicant) or self._declined_text(venue, applicant):
             return refusal
+        if self._is_unattended and not self.walks_in(venue, new.request):
+            return _refusal_without_owner(new.request)
         is_uninvited = new.request.standing(venue.roster) == Standing.UNINVITED
         if is_uninvited and self._declines_by_source[new.source] >= DECLINES_PER_SOURCE:
             return Text("join_declined_needs_link", {"host": host})
@@ -769,7 +782,7 @@ class Desk:
             else:
                 self.withdraw(waiting.identity)
 
-    def unattended(self, venue: Venue) -> list[Entry]:
+    def approved_by_option(self, venue: Venue) -> list[Entry]:
         """Return roster entries for the applicants that are admitted without asking the player.
 
         The roster is the player's list of approved devices, and the setting `approves` decides
@@ -928,6 +941,16 @@ def _table_refusal(venue: Venue, applicant: Member) -> Wording:
     if receipt is None or receipt.code == ReceiptCode.PARTY_FULL:
         return ""
     return receipt_text(receipt)
+
+
+def _refusal_without_owner(request: DeskRequest) -> Text:
+    """Return why an unattended server refuses a request about which another node would ask."""
+    applicant = request.applicant
+    if not applicant.guest:
+        return Text("join_only_phones")
+    if request.is_invited or request.claims_place:
+        return Text("join_name_reserved", {"name": applicant.nickname})
+    return Text("needs_current_link")
 
 
 def _seat_named(venue: Venue, applicant: Member) -> tuple[int, ...]:

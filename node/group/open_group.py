@@ -46,6 +46,7 @@ from node.group.roster import NOTED_MAX, Entry, Roster, load_roster, save_roster
 from node.group.rules_check import RulesCheck
 from node.group.seat_request import SeatRequest
 from node.group.stored_tables import store_admitted, store_new_table
+from node.group.unattended import Unattended
 from node.network.adapter import Adapter
 from node.network.address_book import FOUNDING_MS, AddressEntry, load_address_book
 from node.network.invite import Invite, format_invite
@@ -104,6 +105,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
         adapter: The Bluetooth adapter, or None if the player does not want Bluetooth.
         json_log: Whether `node.log` is written as JSON lines.
         public_url: Overrides the group's stored public address, unless it is "".
+        unattended: The settings of an unattended server, or None if the node has an owner.
     """
 
     data_dir: DataDir
@@ -117,6 +119,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
     adapter: Adapter | None = None
     json_log: bool = False
     public_url: str = ""
+    unattended: Unattended | None = None
 
     @property
     def bluetooth(self) -> LocalLinkFactory | None:
@@ -157,7 +160,7 @@ class OpenGroup:
         self.identity: bytes = player.keys.identity.public_key
         self.roster = load_roster(player.data_dir.roster(group_id))
         addresses = load_addresses(player.data_dir.addresses(group_id), player.seats_per_address)
-        self.desk = Desk(player.approves, addresses)
+        self.desk = Desk(player.approves, addresses, is_unattended=player.unattended is not None)
         self.serves_phones = False
         self.connected_phones: Callable[[], Collection[bytes]] = tuple
         self.phones_may_start = load_app_settings(player.data_dir).phones_may_start
@@ -169,10 +172,18 @@ class OpenGroup:
         self.set_roster(self.roster.serve_at(url, os.urandom(NONCE_BYTES)))
 
     def enter(self, place: "Place") -> None:
-        """Make `place` the node's current one, and drop the join requests for the previous one."""
-        guests = () if self.place is None else self.place.phones()
+        """Make `place` the node's current one, and drop the join requests for the previous one.
+
+        An unattended server frees what the phones hold that have left since the last game.
+        """
+        guests = {guest.identity for guest in self.place.phones()} if self.place else set[bytes]()
+        is_resumed = self.place is None and place.has_table
+        if self.player.unattended and not is_resumed:
+            connected = self.connected_phones()
+            guests.intersection_update(connected)
+            self.desk.addresses.release(connected)
         self.place = place
-        self.desk.clear(self.roster, (guest.identity for guest in guests), monotonic_ms())
+        self.desk.clear(self.roster, guests, monotonic_ms())
 
     @property
     def internet(self) -> InternetSettings | None:
@@ -384,6 +395,11 @@ class Place(ABC):
         """The record that describes this computer to its peers."""
         return self._own
 
+    @property
+    def has_table(self) -> bool:
+        """False in a lobby, and while the node follows an invite."""
+        return self._chain_id != NO_CHAIN
+
     @abstractmethod
     def _observe(self) -> None:
         """React to what has changed since the last `step`, before `_situation` is read."""
@@ -476,7 +492,7 @@ class Place(ABC):
                 "change your site where you set it: in bitcraps.toml or on the command line"
             )
         internet = replace(self.internet, site=site or built_in_site())
-        if self._chain_id != NO_CHAIN:
+        if self.has_table:
             write_internet(player.data_dir.table_dir(self._chain_id).internet, internet)
         self.internet = self._inherited = internet
         self.group.serves_phones |= bool(internet.site) and not self.group.roster.declines_phones
@@ -677,17 +693,21 @@ class Place(ABC):
         Call this in each step, with None if no phone could start a table now.
         """
         group, now_ms = self.group, monotonic_ms()
-        if occasion is None or self._lobby.click is not None or not group.phones_may_start:
+        is_allowed = group.phones_may_start or group.player.unattended
+        if occasion is None or self._lobby.click is not None or not is_allowed:
             self._auto_start = None
             return None if occasion is None or self._lobby.click else PhoneStart()
         start = self._auto_start or AutoStart(os.urandom(NONCE_BYTES), occasion, now_ms)
         start.observe(occasion, group.connected_phones(), now_ms)
         self._auto_start = start
         if start.is_due(now_ms):
-            # The owner has not seen this screen, so the click admits and recognizes nobody new.
-            screen = replace(self._screen(), phones=tuple(occasion.phones), new=())
-            self._press(screen, terms, is_proposal=True)
+            # A server's visitors stay off the roster, which would outlast a reset of the link.
+            self._click_for_owner(terms, () if occasion.is_automatic else tuple(occasion.phones))
         return start.view
+
+    def _click_for_owner(self, terms: Terms, phones: tuple[Entry, ...] = ()) -> None:
+        """Start a table, and add only `phones` to the roster, because nobody saw the screen."""
+        self._press(replace(self._screen(), phones=phones, new=()), terms, is_proposal=True)
 
     # Steps.
 
@@ -730,7 +750,7 @@ class Place(ABC):
         answers = {peer: self.reception.answer(peer, venue) for peer in group.peers}
         if venue is not None:
             self.reception.drop_departed(venue, answers, now_ms)
-            group.set_roster(group.roster.approve(group.desk.unattended(venue)))
+            group.set_roster(group.roster.approve(group.desk.approved_by_option(venue)))
         group.save_addresses()
         if self.next_table is None:
             self._observe()

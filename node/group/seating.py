@@ -300,9 +300,10 @@ class HostedLobby(Place):
     def _update(self, situation: Situation) -> None:
         group, venue, screen = self.group, self.venue(), self._screen()
         # A player who has named no number of seats has not agreed to whoever fills the lobby.
-        is_unattended = self._plan.seats < MEMBERS_MAX or group.player.confirms
+        starts_when_full = self._plan.seats < MEMBERS_MAX or group.player.confirms
         is_full = self._lobby.click is None and len(screen.computers) >= self._plan.seats
-        if (is_full and is_unattended) or (group.player.confirms and self.agreement.must_confirm):
+        must_confirm = group.player.confirms and self.agreement.must_confirm
+        if (is_full and starts_when_full) or must_confirm:
             computers = screen.computers
             without = [c.identity for c in computers if c.member.nickname in self.agreement.without]
             self._press(screen, self._terms, without, is_proposal=True)
@@ -328,10 +329,15 @@ class HostedLobby(Place):
 
     def _occasion(self, venue: Venue) -> Occasion | None:
         """Return the phones that could start this lobby's game, or None if only the host can."""
-        if not self._is_party_table(venue) or not all(r.applicant.guest for r in self._arrivals):
+        is_automatic = self.group.player.unattended is not None
+        has_only_phones = all(request.applicant.guest for request in self._arrivals)
+        if not (has_only_phones and (is_automatic or self._is_party_table(venue))):
             return None
         approved = (r for r in self._arrivals if self.group.desk.approves_unasked(venue, r))
-        return Occasion(phones=[Entry.of(r.applicant) for r in approved], is_podium=False)
+        return Occasion(
+            phones=[Entry.of(request.applicant) for request in approved], is_podium=False,
+            is_automatic=is_automatic, is_wanted=True,
+        )  # fmt: skip
 
     @override
     def _presence_for(self, peer: Peer, presence: Presence) -> Presence:
@@ -656,7 +662,8 @@ async def host_table(group: OpenGroup, plan: NewTable, show: Show) -> Table:
             table = await lobby.run()
             nursery.cancel_scope.cancel()
     _save_port(data_dir, config, address)
-    _describe(table.descriptor, notices)
+    if player.unattended is None:
+        _describe(table.descriptor, notices)
     return table
 
 
@@ -748,6 +755,8 @@ def lobby_status(lobby: LobbyView | None, progress: Wording = "") -> str:
     if lobby is None:
         waiting = f": {as_clause(progress).removesuffix('…')}" if progress else ""
         return f"this node has no seat yet{waiting}"
+    if lobby.phone_start and lobby.phone_start.is_automatic:
+        return "the table has not started: it starts once a phone has joined"
     names = lobby.agreement.computers
     joined, missing = f"joined so far: {', '.join(names)}", lobby.seats - len(names)
     if not missing:

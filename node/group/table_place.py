@@ -16,6 +16,7 @@ from typing_extensions import override
 
 from consensus.crypto.signing import key_id
 from node import system
+from node.clock import monotonic_ms
 from node.errors import NoTableError, OperatorError, trying_to
 from node.game.params import decode_params, encode_params
 from node.game.receipts import receipt_text
@@ -38,11 +39,12 @@ from node.group.presence import Chunk, Computer, Presence, Terms
 from node.group.removals import Removals
 from node.group.roster import Entry
 from node.group.stall_watch import StallWatch
+from node.group.unattended import Abandonment
 from node.network.address_book import AddressEntry, load_address_book
 from node.proofs.checkpoint import Checkpoint
 from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import Descriptor
-from node.replica.membership import Member, Membership, OpenHall
+from node.replica.membership import EndGame, Member, Membership, OpenHall
 from node.replica.names import name_key
 from node.results.people import People
 from node.results.result_exchange import ResultExchange
@@ -58,6 +60,7 @@ from node.storage.table_file import Table, member_of
 from node.texts import Text, Wording
 from node.views.lobby import AddressState
 from node.views.next_game import NextGameView, OfferView, next_game_text, with_consequences
+from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -142,6 +145,8 @@ class TablePlace(Place):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_members)
             nursery.start_soon(self._submit_approvals)
+            if self.group.player.unattended is not None:
+                nursery.start_soon(self._end_when_abandoned)
             nursery.start_soon(self._other_tables.join)
             nursery.start_soon(self._other_tables.search_lan, nursery, self.group.identity)
             try:
@@ -361,6 +366,23 @@ class TablePlace(Place):
             await trio.sleep(max(BATCH_SECONDS, seats * FILL_SECONDS_PER_SEAT))
         return True
 
+    async def _end_when_abandoned(self) -> None:
+        runtime, group = self._runtime, self.group
+        abandonment = Abandonment(runtime.replica.setup.params.betting_max_ms, monotonic_ms())
+        with suppress(NoTableError):
+            while not self._membership.has_ended:
+                phones = group.connected_phones()
+                abandonment.observe(
+                    runtime.progress[1], monotonic_ms(),
+                    has_player=any(group.desk.is_seated(self._membership, key) for key in phones),
+                    is_held=bool(runtime.replica.final.game.pause.manual),
+                )  # fmt: skip
+                if abandonment.is_abandoned(monotonic_ms()):
+                    log.info("game abandoned height=%d", runtime.replica.final.height)
+                    with _unless_results_are_lost():
+                        await runtime.submit((EndGame(),))
+                await wait_for_tick()
+
     # Removal.
 
     async def remove(self, name: str) -> bool:
@@ -511,10 +533,18 @@ class TablePlace(Place):
         has_ended = self._membership.has_ended
         return (
             has_ended
+            or self._must_give_up
             or self._stall.lacks_quorum
             or self._stall.is_stalled_for_long
             or bool(self._other_tables.offers())
         )
+
+    @property
+    def _must_give_up(self) -> bool:
+        """True if an unattended server can never vote here again (PROTOCOL 9.2)."""
+        is_unattended = self.group.player.unattended is not None
+        has_ended = self._membership.has_ended
+        return is_unattended and self._runtime.replica.has_lost_records and not has_ended
 
     def _cancel_moot_click(self, *, has_rolled: bool) -> None:
         """Withdraw the player's agreement to a new table if it is moot.
@@ -717,20 +747,35 @@ class TablePlace(Place):
         self.offer_text = self._other_tables.failure if self.offer is None else self.offer.text
         is_stopped = self._is_stopped
         self.next_game = self._describe(situation) if is_stopped else NextGameView()
-        next_match = replace(self._same_terms, keeps_stacks=0, continues=b"")
-        if phone_start := self._start_for_phones(self._occasion(situation), next_match):
+        if self._must_give_up and self._lobby.click is None:
+            log.warning("game given up reason=the data directory was copied or has lost votes")
+            self._click_for_owner(self._next_terms)
+        if phone_start := self._start_for_phones(self._occasion(situation), self._next_terms):
             self.next_game = replace(self.next_game, phone_start=phone_start)
         self._exchange.set_live_table(b"" if is_stopped else self._chain_id)
         if (shown := self._shown()) != self._published:
             self._published = shown
             self.group.events.publish(GroupChanged())
 
+    @property
+    def _next_terms(self) -> Terms:
+        """The terms of a game that this node starts for its phones."""
+        if (unattended := self.group.player.unattended) is not None:
+            return unattended.terms
+        return replace(self._same_terms, keeps_stacks=0, continues=b"")
+
     def _occasion(self, situation: Situation) -> Occasion | None:
         """Return the phones that could start the next match, or None if only the owner can.
 
-        A next match would undo the owner's End game or lock.
+        A next match would undo the owner's End game or lock. An unattended server starts one all
+        the same, but only a match that was played to its end shows that its phones want another.
         """
         membership = self._membership
+        if membership.has_ended and self.group.player.unattended is not None:
+            return Occasion(
+                phones=self.phones(), is_podium=True, is_automatic=True,
+                is_wanted=self._is_match_finished,
+            )  # fmt: skip
         if not (membership.has_ended and self._is_match_finished) or membership.is_locked:
             return None
         computers = sum(not membership.is_removed(slot) for slot in membership.computer_slots)

@@ -44,11 +44,13 @@ from node.group.seating import (
     make_current,
 )
 from node.group.stored_tables import recover_results
+from node.group.unattended import Unattended
 from node.lifecycle.open_table import MakeRuntime, OpenTable, open_table
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
 from node.network.public_url import NOT_PUBLIC, PublicOptions
 from node.replica.genesis import NONCE_BYTES
+from node.results.archive import archive_old_games
 from node.results.result_store import ResultStore
 from node.results.stored_games import StoredGame, delete_empty_games, delete_files, list_games
 from node.results.stored_reports import StoredReports
@@ -126,6 +128,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
         internet: Overrides the stored settings for internet play.
         public: The public address for phones, and its proxy.
         json_log: Write `node.log` as JSON lines.
+        unattended: The settings of an unattended server, or None if the node has an owner.
     """
 
     has_home: bool = False
@@ -137,6 +140,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
     internet: InternetOptions = NO_OPTIONS
     public: PublicOptions = NOT_PUBLIC
     json_log: bool = False
+    unattended: Unattended | None = None
 
 
 class _Activity(msgspec.Struct, frozen=True):
@@ -267,10 +271,7 @@ class Node:
         stage: Stage,
     ) -> None:
         self.require_home()
-        if self._keys is None and is_new_player(self.data_dir):
-            self._keys = create_player(self.data_dir, config)
-            self.notices.tell(created_text(self.data_dir, config.nickname, self._keys))
-        self._keys = self.keys
+        self.create_keys(config)
         require_no_links(self.data_dir)
         require_not_exported(self.data_dir)
         options = self.options
@@ -279,6 +280,7 @@ class Node:
             approves=options.approves, confirms=options.confirms, internet=options.internet,
             adapter=self.adapter if self.uses_bluetooth.value else None, json_log=options.json_log,
             seats_per_address=options.seats_per_address, public_url=options.public.url,
+            unattended=options.unattended,
         )  # fmt: skip
         group = OpenGroup(player, group_id, self.results, self.events, self.notices)
         self.notices.warn_of_copy("")
@@ -373,6 +375,11 @@ class Node:
         `was_seated` says whether they had one at the table from which the node has just moved.
         """
         self._enter(Starting())
+        if (unattended := self.options.unattended) is not None:
+            was_seated, game = False, table.descriptor.continues or table.chain_id
+            archive_old_games(
+                self.data_dir, self.results, group.id, kept=unattended.games_kept, running=game
+            )
         async with open_table(
             group, table, was_seated=was_seated, make_runtime=self._make_runtime
         ) as opened:
@@ -390,6 +397,13 @@ class Node:
         """The player's keys. Raises `OperatorError` if they are missing or cannot be unlocked."""
         self._keys = self._keys or unlock_keys(self.data_dir)
         return self._keys
+
+    def create_keys(self, config: Config) -> Keys:
+        """Return `keys`, after creating them if the player is new. Raises `OperatorError`."""
+        if self._keys is None and is_new_player(self.data_dir):
+            self._keys = create_player(self.data_dir, config)
+            self.notices.tell(created_text(self.data_dir, config.nickname, self._keys))
+        return self.keys
 
     def replace_player(self) -> None:
         """Set the player's files aside, so that the node starts again as a new player.

@@ -263,6 +263,22 @@ class ResultStore:
         """Delete a table's results."""
         self._replace(chain_id, [])
 
+    def move_out(self, chain_ids: Collection[bytes], directory: Path) -> None:
+        """Move the results of these tables to `directory`, and forget them.
+
+        Raises:
+            OSError: A file cannot be moved.
+            OperatorError: The labels cannot be written.
+        """
+        moved = set(chain_ids)
+        for chain_id in chain_ids:
+            held = self._tables.pop(chain_id)
+            moved.update(each.id for each in held)
+            for path in {*self._loaded.pop(chain_id, ()), *map(self._path, held)}:
+                system.replace(path, directory / path.name)
+        system.sync_directory(directory)
+        self._set_labels(choices=tuple(each for each in self.labels.choices if each not in moved))
+
     def decide(self, result: str, *, counts: bool) -> str:
         """Record whether the player wants a game result to count in the standings.
 

@@ -231,16 +231,9 @@ def parse_form(request: TableRequest) -> tuple[str, GameParams, GameRules]:
     name = normalize_name(request.name) or default_table_name(normalize_name(request.nickname))
     if problem := validate_name("table name", name) or _validate_amounts(request):
         raise OperatorError(problem)
-    preset = next((preset for preset in PRESETS if preset.id == request.preset), None)
-    pace = next((pace for pace in PACES if pace.id == request.pace), None)
-    if preset is None or pace is None:
-        unknown, known = (request.pace, PACES) if preset else (request.preset, PRESETS)
-        raise OperatorError(f"{unknown[:40]!r} is not one of {', '.join(c.id for c in known)}")
+    preset, values = form_rules(request)
     if invalid := _validate_rules(preset.game, request.rules):
         raise OperatorError(invalid)
-    timers = {"betting_min_ms": pace.betting_min_ms, "betting_max_ms": pace.betting_max_ms}
-    limits = _limit_rules(preset.game, request.min_bet, request.max_bet)
-    values = {**preset.rules, **limits, **timers, **request.rules}
     try:
         params, rules = parse_params(
             preset.game,
@@ -254,6 +247,24 @@ def parse_form(request: TableRequest) -> tuple[str, GameParams, GameRules]:
     if problem := validate_params(params, MEMBERS_MAX):
         raise OperatorError(_with_labels(problem, preset.game))
     return name, params, rules
+
+
+def form_rules(request: TableRequest) -> tuple[Preset, dict[str, str]]:
+    """Return a form's preset, and the value of each rule that the form sets, by name.
+
+    Raises `OperatorError` if the preset or the pace is unknown.
+    """
+    preset = next((preset for preset in PRESETS if preset.id == request.preset), None)
+    pace = next((pace for pace in PACES if pace.id == request.pace), None)
+    if preset is None or pace is None:
+        unknown, known = (request.pace, PACES) if preset else (request.preset, PRESETS)
+        raise OperatorError(f"{unknown[:40]!r} is not one of {', '.join(c.id for c in known)}")
+    timers = {
+        "betting_min_ms": str(pace.betting_min_ms),
+        "betting_max_ms": str(pace.betting_max_ms),
+    }
+    limits = _limit_rules(preset.game, request.min_bet, request.max_bet)
+    return preset, {**preset.rules, **limits, **timers, **request.rules}
 
 
 def _validate_amounts(request: TableRequest) -> Text | None:

@@ -7,6 +7,7 @@ from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
 from node.game.registry import OnProgress, rules_of_table, validate_edges, validate_params
 from node.game.rules import GameRules
+from node.settings.new_table import TableRequest, form_rules
 from node.settings.table_rules import inherited_rules, parse_params
 
 
@@ -19,16 +20,32 @@ class TableArguments(msgspec.Struct, frozen=True, kw_only=True):
     """The chips that the bank starts with, or None to derive that number from the buy-in."""
     rules: tuple[str, ...]
     given: frozenset[str] = frozenset()
-    """Which of `game`, `buy_in` and `bank` were on the command line."""
+    """Which of `game`, `buy_in`, `bank` and `preset` were on the command line."""
+
+    def with_preset(self, preset_id: str) -> "TableArguments":
+        """Return these options on top of what the app's New table form sets for a preset.
+
+        Raises `OperatorError` if the preset is unknown, or is for another game than a given one.
+        """
+        preset, values = form_rules(TableRequest("", preset=preset_id))
+        if "game" in self.given and self.game != preset.game:
+            raise OperatorError(f"--preset {preset.id} plays {preset.game}: leave out --game")
+        named = {text.partition("=")[0] for text in self.rules}
+        rules = (f"{name}={value}" for name, value in values.items() if name not in named)
+        given = self.given | {"preset"}
+        return replace(self, game=preset.game, rules=(*rules, *self.rules), given=given)
 
     def with_defaults(self, previous: GameParams) -> "TableArguments":
         """Return these options, with everything that they do not set taken from an earlier game.
 
         The earlier house rules are not taken over if these options choose another kind of game.
+        A preset takes nothing over.
 
         Raises:
             OperatorError: The earlier game's house rules are invalid.
         """
+        if "preset" in self.given:
+            return self
         old_rules = rules_of_table(previous.rules)
         if isinstance(old_rules, str):
             raise OperatorError(f"house rules of the previous game: {old_rules}")

@@ -144,6 +144,11 @@ class DataDir(msgspec.Struct, frozen=True):
         """
         return self.root / "bitcraps-setting-aside"
 
+    @property
+    def archive(self) -> "DataDir":
+        """The data directory to which an unattended server moves its older games."""
+        return DataDir(self.root / "archive")
+
     def roster(self, group: bytes) -> Path:
         """Return the path of a group's roster: the approved and the removed devices."""
         return self.results / f"{group.hex()}.roster"

@@ -107,12 +107,16 @@ class PhoneStart(msgspec.Struct, frozen=True, kw_only=True):
         starter: In a lobby, the one player who can start, or "" while there is none.
         tapped: The connected players who have tapped.
         missing: How many more must tap. With 0, the table is about to start.
+        is_automatic: The server is unattended. Any phone that wants to play starts a countdown.
+        seconds: What is left of that countdown, or None if it is not running.
     """
 
     id: str = ""
     starter: str = ""
     tapped: tuple[str, ...] = ()
     missing: int = 1
+    is_automatic: bool = False
+    seconds: int | None = None
 
 
 class LobbyPlayer(msgspec.Struct, frozen=True):
@@ -143,7 +147,7 @@ class LobbyView(msgspec.Struct, frozen=True, kw_only=True):
         addresses: On the host's side, the addresses that phones share, or that it keeps out.
         asks_for_hall: A phone has found all seats taken, and the host should decide on a hall.
         warning: A problem with the relays, the players' versions or Bluetooth; or "".
-        phone_start: None unless this computer is the sole table of a party on its Wi-Fi.
+        phone_start: None unless phones could start the game.
     """
 
     table: str

@@ -161,7 +161,7 @@ AREAS = {
                 "_declined_text",
                 "_make_room",
                 "requests",
-                "unattended",
+                "approved_by_option",
                 "approves_unasked",
                 "due_approvals",
                 "_table_refusal",

@@ -236,7 +236,7 @@ def test_code_seats_only_new_phones_and_they_are_neither_forwarded_nor_put_on_a_
     ann, bob = table.clerks
     ann.desk.approves = Approves.INVITED
     assert ann.receive(signed("Gina", 1)) == Answer(0, 1)
-    assert (bob.listed, ann.desk.unattended(ann.venue), table.settle()) == ([], [], ["Gina"])
+    assert (bob.listed, ann.desk.approved_by_option(ann.venue), table.settle()) == ([], [], ["Gina"])
     assert ann.ask("Gina#2", 1) == ann.ask("Cy") == ann.ask("Hal", 1, invited=False) == ""
     assert ann.ask("Ivy", 1) == ""
     ann.desk.end_invites()
@@ -507,7 +507,7 @@ def test_phone_takes_over_a_seat_only_by_clicks_and_even_at_a_locked_table() -> 
     assert "someone else is asking for Gina's seat" in ann.ask("Gina#3", 1)
     for clerk in table.clerks:
         clerk.desk.approves = Approves.EVERYONE
-        assert clerk.desk.unattended(clerk.venue) == []
+        assert clerk.desk.approved_by_option(clerk.venue) == []
         clerk.know(entry("Gina#2", 1))
         table.settle()
         assert (len(table.newcomers), clerk.requests[0].applicant.replaces) == (1, (2,))
@@ -518,7 +518,7 @@ def test_phone_takes_over_a_seat_only_by_clicks_and_even_at_a_locked_table() -> 
 
 
 @pytest.mark.parametrize("approves", Approves)
-def test_unattended_node_clicks_for_nobody_or_the_invited_or_everyone(
+def test_option_clicks_for_nobody_or_the_invited_or_everyone(
     ann: Clerk, approves: Approves
 ) -> None:
     ann.desk.approves = approves
@@ -526,7 +526,7 @@ def test_unattended_node_clicks_for_nobody_or_the_invited_or_everyone(
     ann.ask("Bob")
     ann.ask("Mal")
     ann.roster = ann.roster.remove([entry("Mal")])
-    assert ann.desk.unattended(ann.venue) == [entry("Bob"), entry("Nearby")][:approves]
+    assert ann.desk.approved_by_option(ann.venue) == [entry("Bob"), entry("Nearby")][:approves]
 
 
 def test_unknown_key_under_a_known_name_is_pointed_out(ann: Clerk) -> None:
@@ -581,15 +581,15 @@ def test_source_whose_requests_keep_being_declined_needs_the_invite(ann: Clerk) 
     assert ann.ask("again") == ann.ask("Bob", invited=False, source="another") == ""
 
 
-def test_conflicting_requests_do_not_make_an_unattended_node_change_its_roster_again() -> None:
+def test_conflicting_requests_do_not_make_an_option_change_the_roster_again() -> None:
     ann = Table("Ann", "Mal").clerks[0]
     ann.desk.approves = Approves.EVERYONE
     for envelope in (signed("Gina"), signed("Gina", 1)):
         applicant = verified_applicant(envelope, CHAIN)
         assert isinstance(applicant, Member)
         ann.venue.membership.approve(1, applicant)
-    ann.roster = ann.roster.approve(ann.desk.unattended(ann.venue))
-    assert (len(ann.roster.entries), ann.desk.unattended(ann.venue)) == (1, [])
+    ann.roster = ann.roster.approve(ann.desk.approved_by_option(ann.venue))
+    assert (len(ann.roster.entries), ann.desk.approved_by_option(ann.venue)) == (1, [])
 
 
 @pytest.mark.parametrize("is_known", [False, True])
@@ -606,7 +606,7 @@ def test_phone_takes_a_place_in_the_lobby_only_by_a_click(
         ann.know(entry("Gus#2", 1))
     assert [ann.ask(device, 1) for device in ("Gus", "Gus#2") * 2] == [""] * 4
     assert "someone else is asking" in ann.ask("Gus#3", 1)
-    assert (placed(), ann.desk.unattended(ann.venue)) == ([entry("Gus", 1)], [])
+    assert (placed(), ann.desk.approved_by_option(ann.venue)) == ([entry("Gus", 1)], [])
     assert not ann.desk.view(ann.venue, ann.requests[1]).approved
     ann.click(1, approves=approves)
     for device in ("Gus", "Gus#2"):

@@ -10,7 +10,7 @@ import { $, h } from "../ui/dom.js";
 import { avatar, colorOf } from "../ui/player.js";
 import { post } from "./actions.js";
 import { agreementControls, statusLine } from "./agreement.js";
-import { againText, phoneStartSwitch, tapButton } from "./phone_start.js";
+import { againText, countdown, phoneStartSwitch, tapButton } from "./phone_start.js";
 
 /** @import { Choice } from "./agreement.js" */
 
@@ -142,7 +142,8 @@ export function playAgain() {
 /** Return the line about the phones' taps on Again, if those can start the next match. */
 export function againStatus() {
   const start = game.view.next_game.phone_start;
-  return start?.id && h("p.again", { role: "status" }, againText(start));
+  if (!start?.id) return null;
+  return (start.missing && countdown(start)) || h("p.again", { role: "status" }, againText(start));
 }
 
 function computers() {

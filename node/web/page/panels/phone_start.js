@@ -6,17 +6,44 @@ import { proveSeat } from "../net/seat_pass.js";
 import { t } from "../texts/catalog.js";
 import { captioned, primaryButton, switchButton } from "../ui/controls.js";
 import { toast } from "../ui/dialog.js";
+import { h } from "../ui/dom.js";
 import { digest, utf8 } from "../verify/proof.js";
 import { post } from "./actions.js";
 
 /** @typedef {Api<"PhoneStart">} PhoneStart */
 
+const state = {
+  /** The id of the podium at which this page has asked for a next game. */
+  askedAt: "",
+};
+
+/** @param {string} start */
+function send(start) {
+  const proof = btoa(String.fromCharCode(...proveSeat(digest("start-tap", utf8(start)))));
+  return askOnce("start", { start, proof });
+}
+
 /** @param {string} start */
 async function tap(start) {
-  const proof = btoa(String.fromCharCode(...proveSeat(digest("start-tap", utf8(start)))));
-  const reply = await askOnce("start", { start, proof });
+  const reply = await send(start);
   if (reply.error !== undefined) toast(reply.error || t("panels.offline"));
 }
+
+/**
+ * Tell an unattended server that this guest waits for its next game. Call this after each update.
+ *
+ * @param {?PhoneStart} [start]
+ */
+export async function askForNextGame(start) {
+  if (!start?.is_automatic || start.seconds !== null || state.askedAt === start.id) return;
+  state.askedAt = start.id;
+  if ((await send(start.id)).error !== undefined) state.askedAt = "";
+}
+
+/** Return the countdown of an unattended server, if it is running. @param {?PhoneStart} [start] */
+export const countdown = (start) =>
+  typeof start?.seconds === "number" &&
+  h("p.again", { role: "timer" }, t("panels.phoneStart.countdown", { count: start.seconds }));
 
 /**
  * Return a phone's Start or Again button.
@@ -27,14 +54,16 @@ async function tap(start) {
 export const tapButton = ({ id }, texts) => primaryButton(texts, { onclick: () => tap(id) });
 
 /** Return the owner's switch. @param {PhoneStart} start */
-export const phoneStartSwitch = ({ id }) =>
+export const phoneStartSwitch = ({ id, is_automatic: isAutomatic }) =>
+  !isAutomatic &&
   switchButton(captioned("panels.phoneStart.option"), Boolean(id), () =>
     post("app/phone-start", { on: !id }),
   );
 
 /** Return how far the players on a podium are from the next match. @param {PhoneStart} start */
-export function againText({ tapped, missing }) {
+export function againText({ tapped, missing, is_automatic: isAutomatic }) {
   if (!missing) return t("panels.phoneStart.starting");
+  if (isAutomatic) return t("panels.phoneStart.anybody");
   if (!tapped.length) return t("panels.phoneStart.nobody");
   return t("panels.phoneStart.missing", { names: formatNames(tapped), count: missing });
 }

@@ -9,7 +9,7 @@ import { outageOf } from "../../game/model.js";
 import { memberName, nodeText, refusalOf } from "../../lib/format.js";
 import { app, game, redraw } from "../../lib/store.js";
 import * as guest from "../../net/guest.js";
-import { tapButton } from "../../panels/phone_start.js";
+import { askForNextGame, countdown, tapButton } from "../../panels/phone_start.js";
 import { t } from "../../texts/catalog.js";
 import { captioned, primaryButton } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
@@ -46,6 +46,10 @@ function nameToAsk() {
   return guest.recall("asking") || (needsTap ? "" : returningName());
 }
 
+/** Return true if the guest would ask by itself at a table with the rules of this one. */
+const wantsNextGame = () =>
+  Boolean(guest.recall("asking") || (returningName() && !guest.changedTerms(game).length));
+
 function forgetReply() {
   joining.status = "";
   joining.held = "";
@@ -60,6 +64,8 @@ export function continueJoining() {
     joining.isRestoring = false;
     forgetReply();
   }
+  if (game?.view.ended && game.isJoining && wantsNextGame())
+    askForNextGame(game.view.next_game.phone_start);
   const name = nameToAsk();
   if (name) guest.askForSeat(name, onReply);
   else if (joining.problem || game?.isMember || game?.isInOtherTab) guest.stopAsking();
@@ -165,12 +171,14 @@ function renderLobby({ lobby, isOffline = false }) {
   const start = lobby.phone_start;
   const mayStart = start?.starter === you;
   const host = start?.starter || lobby.host;
-  const awaiting = !mayStart && h("p.awaiting", t("lobby.waitingForStart", { host }));
+  const awaiting =
+    countdown(start) || (!mayStart && h("p.awaiting", t("lobby.waitingForStart", { host })));
   const others = isCrowd ? h("h2", playerCount(lobby.count - tables)) : arrivals({ ...lobby, you });
   const footer = h("footer.wood", others, h("small", termsLine(lobby)), awaiting, leaveButton());
   const startTexts = [t("lobby.start.label"), playerCount(lobby.count - tables)];
   const startBar = mayStart && h("div.start-bar wood", tapButton(start, startTexts));
-  const middle = welcome({ ...lobby, you, host }, mayStart ? "first" : "joined");
+  const key = start?.is_automatic ? "counting" : mayStart ? "first" : "joined";
+  const middle = welcome({ ...lobby, you, host }, key);
   return guestScreen(lobby.table, middle, footer, startBar);
 }
 
@@ -183,7 +191,10 @@ function statusKey() {
   const [pending] = game.view.join_requests;
   if (game.isInOtherTab) return "otherTab";
   if (game.connectionError) return outageOf(game);
-  if (game.view.ended) return guest.recall("asking") || returningName() ? "ended" : "form";
+  if (game.view.ended) {
+    if (!(guest.recall("asking") || returningName())) return "form";
+    return game.view.next_game.phone_start?.is_automatic && !wantsNextGame() ? "newRules" : "ended";
+  }
   if (isDeclined()) return "declined";
   if (nameToAsk()) {
     if (joining.held) return "held";
@@ -233,6 +244,10 @@ function controls(key, values) {
   if (key === "newRules") {
     const labels = captioned("lobby.follow", values);
     return h("footer.wood", primaryButton(labels, { onclick: () => ask(values.name) }));
+  }
+  if (key === "ended") {
+    const timer = countdown(game.view.next_game.phone_start);
+    return timer && h("footer.wood", timer);
   }
   if (["waiting", "held", "restoring"].includes(key)) return h("footer.wood", leaveButton());
   if (key !== "full" && key !== "locked") return null;

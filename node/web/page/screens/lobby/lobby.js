@@ -8,7 +8,7 @@ import { post } from "../../panels/actions.js";
 import { agreementControls } from "../../panels/agreement.js";
 import { linkReach } from "../../panels/invite.js";
 import { noticeRow } from "../../panels/notices.js";
-import { phoneStartSwitch } from "../../panels/phone_start.js";
+import { countdown, phoneStartSwitch } from "../../panels/phone_start.js";
 import { removedList } from "../../panels/players.js";
 import { programLinks } from "../../panels/program.js";
 import { addressToType, lobbyCode, networkSwitch } from "../../panels/qr_code.js";
@@ -110,6 +110,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         lobby.is_host && (lobby.qr.length > 0 || lobby.is_table) && tableScreenOption(lobby),
         lobby.phone_start && phoneStartSwitch(lobby.phone_start),
         starter && h("p.awaiting", { role: "status" }, t("lobby.starter", { name: starter })),
+        countdown(lobby.phone_start),
         progress && h("p.awaiting", { role: "status" }, nodeText(progress)),
         phonesOption(),
         !progress && h("div.choices wrapping", startControls(lobby)),

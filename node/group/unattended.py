@@ -1,0 +1,56 @@
+"""What an unattended server decides in place of an owner (PROTOCOL 15.8).
+
+`AutoStart` starts its games, and `Desk` answers its join requests. This module ends a game that
+its players have left. It does no I/O and reads no clock. Times are monotonic, in milliseconds.
+"""
+
+import msgspec
+
+from node.group.presence import Terms
+
+GAMES_KEPT = 50
+"""The default of `Unattended.games_kept`. Each roll adds up that many results again."""
+EMPTY_MS = 60_000
+"""How long a game goes on without a connected player. That outlasts a restart or a tunnel."""
+IDLE_MS = 300_000
+"""How long a game goes on after a roll was due, if its connected players do not play."""
+
+
+class Unattended(msgspec.Struct, frozen=True, kw_only=True):
+    """The settings of a node that serves phones with nobody in front of it.
+
+    Attributes:
+        terms: The name and the rules of each game that it starts.
+        games_kept: How many of the group's latest games are not moved to the archive.
+    """
+
+    terms: Terms
+    games_kept: int = GAMES_KEPT
+
+
+class Abandonment:
+    """Tells when the players have left a running game."""
+
+    def __init__(self, betting_max_ms: int, now_ms: int) -> None:
+        """Start the timers. `betting_max_ms` is the longest time that players have to bet."""
+        self._idle_ms = IDLE_MS + betting_max_ms
+        self._seen_ms = self._rolled_ms = now_ms
+        self._rolls = 0
+
+    def observe(self, rolls: int, now_ms: int, *, has_player: bool, is_held: bool) -> None:
+        """Note the state of the table.
+
+        Args:
+            rolls: The number of rolls so far.
+            now_ms: The time.
+            has_player: A player of the game is connected.
+            is_held: The owner has paused the game, which is then never abandoned.
+        """
+        if has_player or is_held:
+            self._seen_ms = now_ms
+        if rolls != self._rolls or is_held:
+            self._rolls, self._rolled_ms = rolls, now_ms
+
+    def is_abandoned(self, now_ms: int) -> bool:
+        """Return True if the game should end."""
+        return now_ms >= min(self._seen_ms + EMPTY_MS, self._rolled_ms + self._idle_ms)

@@ -1,0 +1,45 @@
+"""Moves a group's older games out of the way, so that a server's work does not grow with its age.
+
+The archive is a data directory without keys, inside the player's own. Nothing in it is deleted.
+"""
+
+from node import system
+from node.errors import trying_to
+from node.results.result_store import ResultStore
+from node.storage.config import DataDir
+from node.storage.files import make_directory
+
+
+def archive_old_games(
+    data_dir: DataDir, results: ResultStore, group: bytes, *, kept: int, running: bytes
+) -> None:
+    """Move the tables and results of all but the `kept` latest games of a group to the archive.
+
+    `running` is the id of a game that stays in any case. The caller holds the lock of the data
+    directory, and runs no table. The next call finishes the work of an interrupted one.
+
+    Raises:
+        OperatorError: A file cannot be moved.
+    """
+    order = {choice: index for index, choice in enumerate(results.labels.choices)}
+    # The order in which the tables were opened does not depend on the clock.
+    held = sorted(
+        results.held(group),
+        key=lambda each: (order.get(each.summary.chain_id, -1), each.summary.time_ms),
+    )
+    newest_first = dict.fromkeys(each.summary.game for each in reversed(held))
+    old = set([*newest_first][kept:]) - {running}
+    tables = dict.fromkeys(each.summary.chain_id for each in held if each.summary.game in old)
+    if not tables:
+        return
+    archive = data_dir.archive
+    for directory in (archive.root, archive.tables_root, archive.results):
+        make_directory(directory)
+    with trying_to(f"move old games to {archive.root}"):
+        # The results go last, because they tell the next call what is left to do.
+        for chain_id in tables:
+            if (source := data_dir.table_dir(chain_id).root).exists():
+                system.replace(source, archive.table_dir(chain_id).root)
+        system.sync_directory(archive.tables_root)
+        system.sync_directory(data_dir.tables_root)
+        results.move_out(tables, archive.results)
