@@ -73,10 +73,11 @@ class AutoStart:
             self._count_down(self._since_ms + PODIUM_COUNTDOWN_MS if occasion.is_podium else 0)
 
     def _count_down(self, earliest_ms: int = 0) -> bool:
-        """Start the countdown. Return False if it is already running."""
-        if self._due_ms is not None:
+        """Start or shorten the countdown. Return False if it already ends at least as soon."""
+        due_ms = max(earliest_ms, self._now_ms + COUNTDOWN_MS)
+        if self._due_ms is not None and self._due_ms <= due_ms:
             return False
-        self._due_ms = max(earliest_ms, self._now_ms + COUNTDOWN_MS)
+        self._due_ms = due_ms
         return True
 
     @property

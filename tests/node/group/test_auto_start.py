@@ -7,7 +7,15 @@ from msgspec.structs import replace
 
 from node.errors import OperatorError
 from node.game.params import GameParams, JoinRule
-from node.group.auto_start import PODIUM_MS, RECONNECT_MS, AutoStart, Occasion, tap_digest
+from node.group.auto_start import (
+    COUNTDOWN_MS,
+    PODIUM_COUNTDOWN_MS,
+    PODIUM_MS,
+    RECONNECT_MS,
+    AutoStart,
+    Occasion,
+    tap_digest,
+)
 from node.group.roster import Entry
 from node.group.seating import HostedLobby
 from node.lifecycle.node import Hosting
@@ -28,8 +36,8 @@ def key(name: str) -> bytes:
 class Room:
     """An `AutoStart` whose phones have one letter as their name."""
 
-    def __init__(self, phones: str, *, is_podium: bool, nonce: bytes = b"1") -> None:
-        self._occasion = Occasion(phones=(), is_podium=is_podium)
+    def __init__(self, phones: str, *, is_podium: bool, nonce: bytes = b"1", **more: bool) -> None:
+        self._occasion = Occasion(phones=(), is_podium=is_podium, **more)
         self.start = AutoStart(nonce, self._occasion, 0)
         self.phones = phones
         self.is_due(0, phones)
@@ -93,6 +101,34 @@ def test_replayed_forged_and_strangers_taps_are_refused() -> None:
         with pytest.raises(OperatorError):
             room.start.tap(named, key(name), KEYS[signer].sign_link(tap_digest(signed)))
     assert not room.is_due(PODIUM_MS, "AB")
+
+
+def test_server_counts_down_from_the_first_arrival_even_if_that_phone_leaves() -> None:
+    room = Room("", is_podium=False, is_automatic=True, is_wanted=True)
+    assert (room.is_due(100_000, "A"), room.start.view.seconds) == (False, None)
+    room.phones = "A"
+    assert (room.is_due(100_000, "A"), room.start.view.seconds) == (False, 15)
+    assert (room.is_due(99_999 + COUNTDOWN_MS, ""), room.start.view.seconds) == (False, 1)
+    assert room.is_due(100_000 + COUNTDOWN_MS, "")
+
+
+def test_servers_next_match_follows_the_podium_and_a_tap_brings_it_forward() -> None:
+    rooms = [Room("ABC", is_podium=True, is_automatic=True, is_wanted=True) for _ in range(2)]
+    rooms[1].tap("A")
+    assert [room.is_due(COUNTDOWN_MS, "ABC") for room in rooms] == [False, True]
+    assert [rooms[0].is_due(PODIUM_COUNTDOWN_MS - early, "ABC") for early in (1, 0)] == [
+        False,
+        True,
+    ]
+
+
+def test_idle_phones_start_nothing_after_an_abandoned_game_but_a_newcomer_does() -> None:
+    room = Room("A", is_podium=True, is_automatic=True)
+    assert not room.is_due(1_000_000, "A")
+    room.tap("D")
+    assert room.start.view.tapped == ()
+    assert not room.is_due(999_999 + COUNTDOWN_MS, "A")
+    assert room.is_due(1_000_000 + COUNTDOWN_MS, "A")
 
 
 async def table_lobby(host: GuestHost) -> HostedLobby:

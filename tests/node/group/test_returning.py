@@ -521,7 +521,8 @@ async def test_joining_a_next_game_does_not_confirm_the_weaker_of_two_branches(
         results = carla.node.results
         best = partial(results.best, bytes.fromhex(better))
         await until(lambda: bool((held := best()) and held.summary.status == Status.ENDED))
-        assert (held := best())
+        held = best()
+        assert held is not None
         results.decide(held.id.hex()[:ID_CHARS], counts=True)
         await ben.go_home()
         resume(anna)

@@ -35,7 +35,7 @@ async function tap(start) {
  * @param {?PhoneStart} [start]
  */
 export async function askForNextGame(start) {
-  if (!start?.is_automatic || start.seconds !== null || state.askedAt === start.id) return;
+  if (!start?.is_automatic || state.askedAt === start.id) return;
   state.askedAt = start.id;
   if ((await send(start.id)).error !== undefined) state.askedAt = "";
 }

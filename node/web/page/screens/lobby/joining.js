@@ -225,9 +225,10 @@ export function renderJoining() {
       ...(changed[TERMS_SHOWN] ? ["…"] : []),
     ].join(", "),
   };
+  const mayHaveLeft = game.view.next_game.phone_start?.is_automatic;
   /** @type {[string, number][]} */
   const players = game.members
-    .filter((each) => !each.is_table)
+    .filter((each) => !(each.is_table || mayHaveLeft))
     .map(({ name, color }) => [name, color]);
   const middle = greeting(key, values, players, game.playerCount);
   return guestScreen(game.view.table, middle, controls(key, values));

@@ -1,0 +1,181 @@
+"""What an unattended server decides by itself (PROTOCOL 15.8), with a real node on loopback."""
+
+from collections.abc import AsyncIterator
+from contextlib import asynccontextmanager
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from node.game.operations import SetPaused
+from node.game.params import GameParams, encode_params
+from node.group.auto_start import tap_digest
+from node.group.presence import Terms
+from node.group.unattended import EMPTY_MS, IDLE_MS, Abandonment, Unattended
+from node.lifecycle.node import NodeOptions
+from node.network.invite import parse_invite
+from node.replica.membership import EndGame
+from node.results.result_store import ResultStore
+from node.storage.keystore import Keys
+from node.views.lobby import PhoneStart
+from tests.node.group.groups import party
+from tests.node.nodes import until
+from tests.node.web.guest_host import GuestHost, Socket, hosting_lobby
+
+ANN, BEN, CLEO = (Keys(bytes([number]) * 32) for number in range(3))
+TERMS = Terms("Saturday", encode_params(GameParams(buy_in=777)), 0)
+BETTING_MS = 30_000
+
+
+@pytest.mark.parametrize(
+    ("has_player", "is_held", "rolls_every_ms", "ends_ms"),
+    [
+        (False, False, 10_000, EMPTY_MS),
+        (True, False, 10**9, IDLE_MS + BETTING_MS),
+        (True, False, IDLE_MS, None),
+        (False, True, 10**9, None),
+    ],
+)
+def test_game_is_abandoned_without_players_or_without_rolls_unless_its_owner_has_paused_it(
+    has_player: bool, is_held: bool, rolls_every_ms: int, ends_ms: int | None
+) -> None:
+    abandonment = Abandonment(BETTING_MS, 0)
+
+    def is_abandoned(now_ms: int) -> bool:
+        rolls = now_ms // rolls_every_ms
+        abandonment.observe(rolls, now_ms, has_player=has_player, is_held=is_held)
+        return abandonment.is_abandoned(now_ms)
+
+    assert next(filter(is_abandoned, range(0, 3_600_000, 1_000)), None) == ends_ms
+
+
+@asynccontextmanager
+async def server(root: Path, games_kept: int = 50, **options: Any) -> AsyncIterator[GuestHost]:
+    unattended = Unattended(terms=TERMS, games_kept=games_kept)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("node.group.auto_start.COUNTDOWN_MS", 0)
+        patch.setattr("node.web.guests.attendance.SILENT_SECONDS", 3_600)  # Nobody reads pings.
+        async with hosting_lobby(
+            root, options=NodeOptions(unattended=unattended, **options)
+        ) as host:
+            yield host
+
+
+async def ask(host: GuestHost, socket: Socket, keys: Keys, name: str, **fields: object) -> Any:
+    fields = {"invite": host.invite} | await host.join_fields(keys, name) | fields
+    return await socket.call("join", **fields)
+
+
+async def seat(host: GuestHost, socket: Socket, keys: Keys, name: str) -> None:
+    """Ask in the lobby, which then starts, and at the table."""
+    if host.node.table is None:
+        assert (await ask(host, socket, keys, name))["status"] == "seated"
+        await host.server._app.wait_for(lambda app: app.stage == "table")
+    await ask(host, socket, keys, name)
+    await host.wait_for_guest(name)
+
+
+async def podium(host: GuestHost) -> PhoneStart:
+    place = host.table.place
+    await place.stepped.wait_for(lambda _: place.next_game.phone_start)
+    assert place.next_game.phone_start is not None
+    return place.next_game.phone_start
+
+
+async def next_game(host: GuestHost) -> None:
+    """End the game as its owner, and ask for the next one as a stranger."""
+    old = host.table
+    await old.runtime.submit((EndGame(),))
+    start = await podium(host)
+    proof = CLEO.identity.public_key + CLEO.sign_link(tap_digest(start.id))
+    assert (await host.call("start", start=start.id, proof=proof))["seconds"] == 0
+    await host.node.stage.wait_for(lambda _: host.node.table not in {None, old})
+
+
+@pytest.mark.slow
+async def test_game_ends_once_its_players_have_left_unless_it_is_paused(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def is_running_after_a_while() -> bool:
+        stepped = host.table.place.stepped
+        for _ in range(2):
+            await stepped.changed.wait()
+        return not host.table.view().ended
+
+    async with server(tmp_path) as host:
+        async with host.socket(ANN) as ann:
+            await seat(host, ann, ANN, "Ann")
+            await until(lambda: bool(host.table.place.group.connected_phones()))
+            monkeypatch.setattr("node.group.unattended.EMPTY_MS", 500)
+            assert await is_running_after_a_while()
+            await host.table.runtime.submit((SetPaused(1),))
+        assert await is_running_after_a_while()
+        await host.table.runtime.submit((SetPaused(0),))
+        assert (await podium(host)).seconds is None
+
+
+async def test_every_request_that_would_need_the_owner_is_refused_with_its_reason(
+    tmp_path: Path,
+) -> None:
+    async with server(tmp_path / "server") as host, host.socket(ANN) as ann:
+        await seat(host, ann, ANN, "Ann")
+        async with host.socket(BEN) as ben:
+            without_link = await ask(host, ben, BEN, "Ben", invite="")
+            restore = await ask(host, ben, BEN, "Ann")
+            namesake = await ask(host, ben, BEN, "Ann", new_seat=True)
+        assert without_link["text"]["code"] == "needs_current_link"
+        assert restore["text"]["code"] == "join_name_reserved"
+        assert namesake["taken"] == {"name": "Ann", "free_name": "Ann 2", "may_restore": False}
+        async with party(tmp_path) as group:
+            dora = await group.player("Dora")
+            dora.node.join(dora.config, parse_invite(host.table.place.link))
+            assert "seats only phones" in await dora.error()
+        assert (host.table.view().join_requests, host.guests) == ((), ["Ann"])
+
+
+@pytest.mark.slow
+async def test_next_game_has_the_servers_terms_and_frees_only_what_departed_phones_held(
+    tmp_path: Path,
+) -> None:
+    async with (
+        server(tmp_path, seats_per_address=2) as host,
+        host.socket(BEN) as ben,
+        host.socket(CLEO) as cleo,
+    ):
+        group = (await host.node.place()).group
+        async with host.socket(ANN) as ann:
+            await seat(host, ann, ANN, "Ann")
+        await seat(host, ben, BEN, "Ben")
+        assert (await ask(host, cleo, CLEO, "Cleo"))["held"][
+            "code"
+        ] == "held_address_until_next_game"
+        await until(
+            lambda: {*group.connected_phones()} == {k.identity.public_key for k in (BEN, CLEO)}
+        )
+        await next_game(host)
+        descriptor = host.table.runtime.table.descriptor
+        assert (descriptor.name, descriptor.params) == (TERMS.name, TERMS.params)
+        await seat(host, cleo, CLEO, "Ann")
+        async with host.socket(ANN) as ann:  # Her key counts again, and Ben's still does.
+            assert (await ask(host, ann, ANN, "Annie"))["held"]
+        await seat(host, ben, BEN, "Ben")
+        assert (group.roster.entries, host.table.is_seated) == ((), False)
+
+
+@pytest.mark.slow
+async def test_old_games_move_to_an_archive_that_is_a_data_directory(tmp_path: Path) -> None:
+    async with server(tmp_path, games_kept=2) as host:
+        async with host.socket(ANN) as ann:
+            await seat(host, ann, ANN, "Ann")
+        chains = [host.table.runtime.table.chain_id]
+        for _ in range(4):
+            await next_game(host)
+            chains.append(host.table.runtime.table.chain_id)
+        data_dir = host.node.data_dir
+        for directory, expected in (data_dir.archive, chains[:2]), (data_dir, chains[2:]):
+            stored = await trio.to_thread.run_sync(ResultStore, directory.results, b"")
+            assert {held.summary.chain_id for held in stored.all()} == {*expected}
+            assert directory.table_ids() == sorted(expected)
+        assert host.node.results.labels.choices == tuple(chains[2:])
+        assert len(host.node.results.all()) == 3
