@@ -124,6 +124,7 @@ bench: $(VENV)/.dev
 	$(BIN)/python -m bench.commit --nodes 4 --clients 256 --seconds 5 --json
 	$(BIN)/python -m bench.runtime --json
 	$(BIN)/python -m bench.startup
+	$(BIN)/python -m bench.server
 	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
 	$(BIN)/python -m bench.game --json
 	$(BIN)/python -m bench.crowd --guests 64 --rolls 3
