@@ -266,11 +266,11 @@ def limit_memory(extra_bytes: int) -> Iterator[None]:
 
     Use it to analyze a file that someone else may have made: decoded data can be a hundred times
     larger than its file. Each child process inherits the same limit. A lower limit that the user
-    has set stays in effect. macOS enforces no such limit.
+    has set stays in effect. There is no such limit on macOS, or on Linux without /proc.
     """
-    if sys.platform == "linux":
+    if sys.platform == "linux" and (sizes := Path("/proc/self/statm")).exists():
         soft, hard = resource.getrlimit(resource.RLIMIT_DATA)
-        data_pages = int(Path("/proc/self/statm").read_bytes().split()[5])
+        data_pages = int(sizes.read_bytes().split()[5])
         limit = data_pages * resource.getpagesize() + extra_bytes
         if soft == resource.RLIM_INFINITY or limit < soft:
             resource.setrlimit(resource.RLIMIT_DATA, (limit, hard))

@@ -31,7 +31,7 @@ from node.errors import (
 )
 from node.group.seating import NewTable, report_version
 from node.lifecycle.node import AtHome, AtTable, Node
-from node.network.interfaces import local_addresses
+from node.network.interfaces import ADDRESS_POLL_SECONDS, local_addresses
 from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.mdns import DiscoveredTable
 from node.recording.log_setup import log_failure
@@ -47,6 +47,7 @@ from node.storage.player import parse_nickname, player_config
 from node.storage.table_file import OtherVersionError
 from node.texts import Text, Wording
 from node.views.wording import as_sentence
+from node.web.guests.server import GuestServer
 from node.web.state.app_state import EarlierGame, HomeGroup
 
 AwayTask: TypeAlias = Callable[[], Awaitable[None]]
@@ -148,18 +149,35 @@ class Home(OwnerPage):
         that table.
         """
         guests = await self._own_pages.wait_for_guests()
-        if self._opens_guests:
+        async with trio.open_nursery() as nursery:
+            if self._opens_guests:
+                await nursery.start(self._open_guests, guests)
+                self._opens_guests = False
+                self._show_stage()
+            await self._node.stage.wait_for(lambda stage: isinstance(stage, AtTable))
+            with suppress(OperatorError):
+                update_app_settings(self._data_dir, is_playing=True, used_ms=wall_clock_ms())
+
+    async def _open_guests(self, guests: GuestServer, task_status: "trio.TaskStatus[None]") -> None:
+        """Open the server for phones, or warn. With `--public-url`, go on until it is open."""
+
+        async def try_to_open() -> bool:
+            warning: Wording = ""
             try:
                 await guests.open()
             except OperatorError as error:
                 reason = error.wording
                 detail = as_sentence(reason) if isinstance(reason, str) else reason
-                self._node.notices.warn(Text("warning_no_phones", {"detail": detail}))
-            self._opens_guests = False
-            self._show_stage()
-        await self._node.stage.wait_for(lambda stage: isinstance(stage, AtTable))
-        with suppress(OperatorError):
-            update_app_settings(self._data_dir, is_playing=True, used_ms=wall_clock_ms())
+                warning = Text("warning_no_phones", {"detail": detail})
+            self._node.notices.warn_about("phones", warning)
+            return not warning
+
+        is_open = await try_to_open()
+        task_status.started()
+        while self._node.options.public.url and not is_open:
+            await trio.sleep(ADDRESS_POLL_SECONDS)
+            if (group := self._node.group) and group.may_open_guest_port:
+                is_open = await try_to_open()
 
     async def _show_home(self, message: Wording) -> None:
         groups: tuple[HomeGroup, ...] = ()
@@ -268,7 +286,8 @@ class Home(OwnerPage):
             is_table=load_app_settings(self._data_dir).is_table,
         )  # fmt: skip
         self._node.host(config, plan)
-        has_network = bool(local_addresses())  # Otherwise the lobby says that phones need one.
+        # Otherwise the lobby says that phones need a network.
+        has_network = bool(self._node.options.public.url or local_addresses())
         self._leave_home(self._follow_node, Text("progress_opening"), opens_guests=has_network)
         self._remember(config.nickname)
 

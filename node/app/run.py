@@ -52,6 +52,8 @@ if TYPE_CHECKING:
 RECONNECT_TIMEOUT_SECONDS = 10
 """How long a client waits for a node to start, or for a standby process to replace the node."""
 RECONNECT_POLL_SECONDS = 0.1
+CHECK_PAUSE_SECONDS_MIN, CHECK_PAUSE_SECONDS_MAX = 1, 300
+"""The pause after a failed address check. It doubles, so that a lasting fault costs little."""
 QUIT_ENDS_DEMO = QuitTexts(
     "end the demo and stop its bots", "Game over. The demo table is closed.", ends_table=True
 )
@@ -200,12 +202,27 @@ async def _invite_guests(
     server = pages.require_guests()
     with pages.feed.node.events.subscribe(GroupChanged) as changes:
         task_status.started()
-        if finding := await server.check_public_url():
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(_check_until_it_works, pages)
+            while True:
+                await changes.receive()
+                if server.address.value and pages.feed.guest_invite and pages.guest_link != link:
+                    print_guest_link(link := pages.guest_link)
+
+
+async def _check_until_it_works(pages: "NodePages") -> None:
+    """Repeat the check of the public address, if there is one, and print each new result.
+
+    At boot, the network, the name and the proxy's certificate may all come later than the node.
+    """
+    pause, last = CHECK_PAUSE_SECONDS_MIN, None
+    while finding := await (await pages.wait_for_guests()).check_public_url():
+        if finding != last:
             tell(as_sentence(finding.message))
-        while True:
-            await changes.receive()
-            if server.address.value and pages.feed.guest_invite and pages.guest_link != link:
-                print_guest_link(link := pages.guest_link)
+        if finding.works:
+            return
+        await trio.sleep(pause)
+        pause, last = min(2 * pause, CHECK_PAUSE_SECONDS_MAX), finding
 
 
 async def _show_link(link: str, *, opens_browser: bool) -> None:

@@ -9,9 +9,10 @@ import ipaddress
 import re
 import secrets
 import socket
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from itertools import chain
+from typing import Any
 
 import msgspec
 
@@ -40,6 +41,7 @@ _HOST_ONLY_NAME = re.compile(
 )
 """Bridges to local containers and virtual machines, which no other computer can reach."""
 _EXAMPLE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}  # RFC 3849, 5737
+_UNKNOWN_INTERFACE = "the default route"
 _UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")  # RFC 4193
 _IPV6_LINK_BITS = 64
 """Prefix length of an IPv6 link (RFC 4291). Interfaces report 128 for an address from DHCPv6."""
@@ -175,7 +177,8 @@ def _usable_addresses() -> Iterator[LocalAddress]:
     """Yield the addresses of connected interfaces, in the order of the operating system.
 
     Link-local IPv6 addresses are left out. They work only together with the name of an interface of
-    the calling computer, and browsers do not accept them.
+    the calling computer, and browsers do not accept them. If a sandbox hides the interfaces, only
+    the addresses with a default route are known.
     """
     import psutil  # Imported here so that commands without a network start faster.
 
@@ -183,21 +186,32 @@ def _usable_addresses() -> Iterator[LocalAddress]:
     states = {}
     with suppress(OSError):  # Some sandboxes hide the states but not the addresses.
         states = psutil.net_if_stats()
-    for label, entries in psutil.net_if_addrs().items():
+    interfaces = {
+        label: [entry.address for entry in entries if entry.family in _EXAMPLE_HOSTS]
+        for label, entries in _interfaces().items()
+    }
+    for label, hosts in (interfaces or {_UNKNOWN_INTERFACE: sorted(outbound - {""})}).items():
         name = label.partition(":")[0]  # Linux labels an alias of eth0 as eth0:1.
         flags = ["running"]
         if (state := states.get(name)) is not None and (state.flags or not state.isup):
             flags = state.flags.split(",")  # Windows reports no flags, only `isup`.
         is_tunnel = "pointopoint" in flags or bool(_TUNNEL_NAME.match(name))
         is_connected = "running" in flags and "loopback" not in flags
-        for entry in entries:
-            if entry.family not in _EXAMPLE_HOSTS:
-                continue
-            ip = ipaddress.ip_address(entry.address)
+        for host in hosts:
+            ip = ipaddress.ip_address(host)
             if ip.is_loopback or (ip.version == 6 and ip.is_link_local):
                 continue
-            if entry.address in outbound or (is_connected and not _HOST_ONLY_NAME.match(name)):
-                yield LocalAddress(ip, name, is_tunnel, entry.address in outbound)
+            if host in outbound or (is_connected and not _HOST_ONLY_NAME.match(name)):
+                yield LocalAddress(ip, name, is_tunnel, host in outbound)
+
+
+def _interfaces() -> Mapping[str, Sequence[Any]]:
+    """Return psutil's addresses of each interface, or none if a sandbox forbids netlink sockets."""
+    import psutil
+
+    with suppress(OSError):
+        return psutil.net_if_addrs()
+    return {}
 
 
 def is_on_local_network(host: str) -> bool:
@@ -215,11 +229,9 @@ def is_on_local_network(host: str) -> bool:
 
 def is_in_own_subnet(host: str) -> bool:
     """Return True if the IP address `host` is in a subnet of one of the interfaces."""
-    import psutil
-
     ip = ipaddress.ip_address(host)
     family = socket.AF_INET if ip.version == 4 else socket.AF_INET6
-    for entry in chain.from_iterable(psutil.net_if_addrs().values()):
+    for entry in chain.from_iterable(_interfaces().values()):
         if entry.family == family:
             prefix = (entry.netmask or 32) if ip.version == 4 else _IPV6_LINK_BITS
             if entry.address == "::1":  # Its /64 has every IPv4-mapped address (RFC 4291 2.5.5.2).

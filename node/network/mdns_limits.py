@@ -5,6 +5,7 @@ limits, 40 datagrams make that take seconds. It has no hook for incoming datagra
 replaces its private listener class, and `pyproject.toml` limits its version.
 """
 
+import errno
 from functools import cached_property
 from struct import Struct
 
@@ -54,4 +55,7 @@ _engine.AsyncListener = _LimitedListener  # type: ignore[attr-defined]
 
 def limited_zeroconf(*, is_ipv6: bool) -> Zeroconf:
     """Start mDNS on all interfaces, with these limits. Raises `OSError` without a network."""
-    return Zeroconf(ip_version=IPVersion.V6Only if is_ipv6 else IPVersion.V4Only)
+    try:
+        return Zeroconf(ip_version=IPVersion.V6Only if is_ipv6 else IPVersion.V4Only)
+    except RuntimeError as error:  # Not even the loopback interface has an address.
+        raise OSError(errno.ENETDOWN, "no interface has an address") from error

@@ -81,6 +81,8 @@ PORTS = range(7777, 7877)
 """Ports to try in order; the first is easy to type. The chosen port is reused after a restart,
 because browser storage is tied to the origin and open pages reconnect to that port.
 """
+PORT_WAIT_SECONDS = 5
+"""How long to wait for the port to which a proxy forwards. A process that stops frees it sooner."""
 LOBBY_PAUSE_SECONDS = 0.01
 """The pause between two updates of a lobby, for each player, up to `LARGE_STALE_SECONDS`.
 
@@ -207,8 +209,8 @@ class GuestServer(BaseServer):
         hold for a server that only `is_backup` for the guests of another member.
 
         Raises:
-            OperatorError: This computer has no network address or hides it without a site, no port
-                is available, or a file cannot be written.
+            OperatorError: This computer has neither a network nor a public address, or hides its
+                address without a site, no port is available, or a file cannot be written.
         """
         group = self._group
         await self._node.stage.wait_for(lambda _: group.place)  # It has the internet settings.
@@ -293,26 +295,31 @@ class GuestServer(BaseServer):
     def _lan_host(self) -> str:
         """Return this computer's address for phones, as the host part of a URL.
 
-        It is that of the chosen network interface, or else of the best one. Raises `OperatorError`
-        if there is no network.
+        It is that of the chosen network interface, or else of the best one. Without a network, it
+        is the loopback address if a proxy serves the phones. Otherwise this raises `OperatorError`.
         """
         if not (networks := local_networks()):
+            if self._group.public_url:
+                return "127.0.0.1"
             raise OperatorError(Text("phones_need_wifi"))
         return networks.get(self._network) or next(iter(networks.values()))
 
     async def _bind(self) -> None:
         """Listen on the saved port or else on a free one, which is saved.
 
-        The listeners use the wildcard address, because the computer can change networks.
+        The listeners use the wildcard address, because the computer can change networks. With
+        `--public-url`, a saved port never changes, because the proxy would not follow.
         """
         saved = load_app_settings(self._node.data_dir)
+        if self._node.options.public.url and saved.guest_port:
+            self._listeners, self._port = await _wait_for_port(saved.guest_port), saved.guest_port
+            return
         # The node may not listen on its table's port yet.
         reserved = {0, self._group.player.config.listen.port or saved.table_port}
         for port in saved.guest_port, *PORTS:
-            if port not in reserved and is_port_free(port):
-                with suppress(OSError):  # Another program was faster.
-                    self._listeners = await trio.open_tcp_listeners(port)
-                    break
+            if port not in reserved and (listeners := await _listen(port)):
+                self._listeners = listeners
+                break
         else:
             raise OperatorError(
                 f"cannot listen for guests on any port from {PORTS[0]} to {PORTS[-1]}"
@@ -466,6 +473,23 @@ class GuestServer(BaseServer):
         with suppress(ValueError):
             return is_on_local_network(parse_address(origin.removeprefix("http://")).host)
         return False
+
+
+async def _listen(port: int) -> list[trio.SocketListener]:
+    """Return listeners for all addresses of this computer, or none if the port is in use."""
+    if is_port_free(port):
+        with suppress(OSError):  # Another program was faster.
+            return await trio.open_tcp_listeners(port)
+    return []
+
+
+async def _wait_for_port(port: int) -> list[trio.SocketListener]:
+    """Listen on the proxy's port. Raises `OperatorError` after `PORT_WAIT_SECONDS`."""
+    for _ in range(PORT_WAIT_SECONDS // ADDRESS_POLL_SECONDS):
+        if listeners := await _listen(port):
+            return listeners
+        await trio.sleep(ADDRESS_POLL_SECONDS)
+    raise OperatorError(f"port {port}, to which the proxy forwards, is in use by another program")
 
 
 def _require_game(app: AppState) -> None:
