@@ -1,6 +1,6 @@
-"""Real reverse proxies, with the configurations that the how-to guide prints.
+"""Real reverse proxies, with the configurations in `docs/server`.
 
-Only the name, the ports, the certificate and the cache's directory differ from the guide.
+Only the name, the ports, the certificate and the cache's directory differ from those files.
 """
 
 import re
@@ -12,7 +12,7 @@ from pathlib import Path
 from tests.harness.servers import Authority, Server, require_program, running_server
 from transport.base import Address
 
-GUIDE = Path(__file__).parents[2] / "docs/how-to/host-on-the-internet.md"
+SERVER_FILES = Path(__file__).parents[2] / "docs/server"
 NAME, UPSTREAM = "craps.example.org", "127.0.0.1:7777"
 CACHE = "/var/cache/bitcraps"
 NGINX_CONFIG = """
@@ -27,9 +27,9 @@ NGINX_CONFIG = """
 """Replaces Debian's `nginx.conf`, so that nginx is one process and writes only to its directory."""
 
 
-def _from_guide(language: str, port: int) -> str:
-    (block,) = re.findall(f"```{language}\n(.*?)```", GUIDE.read_text("utf-8"), re.DOTALL)
-    return str(block).replace(UPSTREAM, f"127.0.0.1:{port}").replace(CACHE, "cache")
+def _from_guide(file: str, port: int) -> str:
+    text = (SERVER_FILES / file).read_text("utf-8")
+    return text.replace(UPSTREAM, f"127.0.0.1:{port}").replace(CACHE, "cache")
 
 
 @contextmanager
@@ -49,7 +49,7 @@ def nginx_proxy(
     """Serve the loopback `port` at `address`, after `edit` has changed the configuration."""
     certificate, _ = authority.issue(address.host)
     server = (
-        edit(_from_guide("nginx", port))
+        edit(_from_guide("nginx.conf", port))
         .replace("listen 443", f"access_log server.log; listen {address}")
         .replace(f"/etc/letsencrypt/live/{NAME}", str(certificate.parent))
     )
@@ -59,7 +59,7 @@ def nginx_proxy(
 
 def nginx_without_tls(address: Address, port: int) -> AbstractContextManager[Server]:
     """Serve the loopback `port` at `address`, and leave the cores to the node and its clients."""
-    server = re.sub("ssl_certificate.*", "", _from_guide("nginx", port))
+    server = re.sub("ssl_certificate.*", "", _from_guide("nginx.conf", port))
     return nginx_with(server.replace("443 ssl", str(address)), address, f"http://{address}")
 
 
@@ -68,7 +68,7 @@ def caddy_proxy(authority: Authority, address: Address, port: int) -> Iterator[S
     """Serve the loopback `port` at `address`, and log the requests."""
     certificate, key = authority.issue(address.host)
     head = f"https://{address} {{\nbind {address.host}\ntls {certificate} {key}\nlog"
-    site = _from_guide("text", port).replace(f"{NAME} {{", head)
+    site = _from_guide("Caddyfile", port).replace(f"{{$DOMAIN:{NAME}}} {{", head)
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "Caddyfile").write_text(f"{{\nadmin off\nauto_https off\n}}\n{site}")
         homes = (f"XDG_{kind}_HOME={directory}" for kind in ("DATA", "CONFIG"))
