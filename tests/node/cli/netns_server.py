@@ -124,18 +124,32 @@ def take_a_seat(link: str) -> None:
         ask_for_seat(phone, "Gus").locator("button.offer-card").first.wait_for()
 
 
-def check_unit(machine: Machine) -> None:
-    """The name, the proxy and the network come late, and the guest port is busy at a restart."""
+def shared_command() -> tuple[list[str], dict[str, str]]:
+    """Return the arguments and variables of the unit, which must be those of the container too."""
     _, *arguments = shlex.split(unit_values("ExecStart")[0])
-    machine.environment |= dict(value.split("=") for value in unit_values("Environment"))
-    machine.environment["USER"] = unit_values("User")[0]
+    variables = [*unit_values("Environment"), f"USER={unit_values('User')[0]}"]
+    compose = re.sub(r"\$\{DOMAIN.*?\}", NAME, (SERVER_FILES / "compose.yaml").read_text("utf-8"))
+    entry_point = json_after("ENTRYPOINT", DOCKERFILE)
+    assert [*entry_point, *json_after(" +command:", compose)] == ["bitcraps", *arguments]
+    assert re.findall(r"(?m)^ENV PATH=\S+ (.*)$", DOCKERFILE) == [" ".join(variables)]
+    return arguments, dict(variable.split("=") for variable in variables)
+
+
+def check_host(machine: Machine) -> None:
+    """The name, the proxy and the network come late, and the guest port is busy at a restart."""
+    arguments, variables = shared_command()
+    machine.environment |= variables
+    health_check = *CONFINED, sys.executable, *json_after("HEALTHCHECK", DOCKERFILE)[1:]
+    assert machine.run(*health_check).returncode == 1
     with machine.service(arguments):
         link = machine.read(rf"{URL}/#invite=\w+\s").strip()
         machine.read(f"{URL} cannot be reached")
         with machine.proxy():
             machine.read(f"{URL} works")
-            connect_network()
+            assert "http://127.0.0.1:" in machine.run(*BITCRAPS, "play", "--page").stderr
             take_a_seat(link)
+            wait_until(lambda: machine.run(*health_check).returncode == 0)
+            connect_network()
             for command, text in ("status", "Gus"), ("log", "quorum"), ("doctor", "192.168.50.2"):
                 result = machine.run(*BITCRAPS, command)
                 assert text in result.stdout
@@ -148,20 +162,6 @@ def check_unit(machine: Machine) -> None:
     with machine.proxy(), machine.service(arguments):
         machine.read(re.escape(link))
         machine.read(f"{URL} works")
-
-
-def check_container(machine: Machine) -> None:
-    """The image's health check follows the command that Compose gives it."""
-    compose = re.sub(r"\$\{DOMAIN.*?\}", NAME, (SERVER_FILES / "compose.yaml").read_text("utf-8"))
-    _, *arguments = *json_after("ENTRYPOINT", DOCKERFILE), *json_after(" +command:", compose)
-    assert arguments == shlex.split(unit_values("ExecStart")[0])[1:]
-    (variables,) = re.findall(r"(?m)^ENV PATH=\S+ (.*)$", DOCKERFILE)
-    machine.environment |= dict(variable.split("=") for variable in variables.split())
-    health_check = *CONFINED, sys.executable, *json_after("HEALTHCHECK", DOCKERFILE)[1:]
-    assert machine.run(*health_check).returncode == 1
-    with machine.proxy(), machine.service(arguments):
-        machine.read(f"{URL} works")
-        wait_until(lambda: machine.run(*health_check).returncode == 0)
 
 
 def check_app(machine: Machine) -> None:
@@ -194,5 +194,5 @@ def check_app(machine: Machine) -> None:
 
 
 if __name__ == "__main__":
-    CASES = {"unit": check_unit, "container": check_container, "app": check_app}
+    CASES = {"host": check_host, "app": check_app}
     CASES[sys.argv[1]](Machine(Path(sys.argv[2])))

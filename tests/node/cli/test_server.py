@@ -30,7 +30,22 @@ def test_systemd_finds_the_unit_valid_and_hardened(tmp_path: Path) -> None:
 
 @pytest.mark.namespace
 @pytest.mark.needs("nat-routers", "servers", "systemd-analyze", "chromium")
-@pytest.mark.parametrize("case", ["unit", "container", "app"])
+@pytest.mark.parametrize("case", ["host", "app"])
 def test_confined_server_without_a_network_serves_phones(case: str, tmp_path: Path) -> None:
     script = [sys.executable, "-m", "tests.node.cli.netns_server", case, str(tmp_path)]
     subprocess.run([*UNSHARE_PREFIX, *script], cwd=ROOT, check=True, timeout=TIMEOUT_SECONDS)
+
+
+@pytest.mark.namespace
+@pytest.mark.needs("namespaces", "mount-namespaces")
+def test_discovery_and_memory_limit_need_neither_loopback_nor_proc() -> None:
+    code = """if True:
+        import pytest, trio
+        from node import errors, system
+        from node.network import mdns
+        with system.limit_memory(1 << 30), pytest.raises(errors.OperatorError, match="network"):
+            trio.run(mdns.browse_tables)
+    """
+    hide_proc = "sh", "-c", 'mount -t tmpfs tmpfs /proc && exec "$@"', "sh"
+    command = ["unshare", "-rnm", *hide_proc, sys.executable, "-c", code]
+    subprocess.run(command, cwd=ROOT, check=True, timeout=TIMEOUT_SECONDS)

@@ -236,7 +236,11 @@ def test_code_seats_only_new_phones_and_they_are_neither_forwarded_nor_put_on_a_
     ann, bob = table.clerks
     ann.desk.approves = Approves.INVITED
     assert ann.receive(signed("Gina", 1)) == Answer(0, 1)
-    assert (bob.listed, ann.desk.approved_by_option(ann.venue), table.settle()) == ([], [], ["Gina"])
+    assert (bob.listed, ann.desk.approved_by_option(ann.venue), table.settle()) == (
+        [],
+        [],
+        ["Gina"],
+    )
     assert ann.ask("Gina#2", 1) == ann.ask("Cy") == ann.ask("Hal", 1, invited=False) == ""
     assert ann.ask("Ivy", 1) == ""
     ann.desk.end_invites()
