@@ -75,7 +75,7 @@ def unattended_server(
 async def take_seat(guest: Guest) -> Json:
     """Ask for the next game if the last has ended, as the page does. Return the view in a seat."""
     phone = guest.phone
-    view = await guest.see(lambda view: not view["ended"] or view["next_game"]["phone_start"])
+    view = await guest.see(lambda view: not view["ended"] or view["next_game"].get("phone_start"))
     if view["ended"]:
         with suppress(RefusedError):  # Another phone's tap has already started the game.
             await phone.tap_start(view["next_game"]["phone_start"]["id"])
