@@ -30,6 +30,7 @@ from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.web.api.routes import API, QUERY_CHARS_MAX
 from node.web.http.channel import MESSAGE_BYTES_MAX
+from node.web.http.proxy import CREDENTIALS_COOKIE
 from node.web.http.server import BODY_BYTES_MAX
 from node.web.static_files import read_static_files
 from tests.harness import raw_socket as raw
@@ -342,7 +343,7 @@ class Attacker:
 
     def _request(self, target: str, body: bytes = b"", headers: str = "") -> bytes:
         start = f"{'POST' if body else 'GET'} {target} HTTP/1.1\r\nHost: {self._plan.server}\r\n"
-        code = f"Authorization: Guest invite={self._plan.invite}\r\n"
+        code = f"Cookie: {CREDENTIALS_COOKIE}=invite={self._plan.invite}\r\n"
         head = f"{start}{code}Content-Length: {len(body)}\r\n{headers}\r\n"
         return head.encode() + body
 

@@ -29,6 +29,7 @@ class ErrorCode(enum.StrEnum):
 
     INVALID = "invalid"
     UNAUTHORIZED = "unauthorized"
+    NEEDS_LINK = "needs_link"
     FORBIDDEN = "forbidden"
     NOT_FOUND = "not_found"
     WRONG_METHOD = "wrong_method"

@@ -279,7 +279,7 @@ class Quit(Request, frozen=True):
         return caller.app.value
 
 
-@ROUTES.add("GET /app/problem-report", media_type="application/zip")
+@ROUTES.add("GET /app/problem-report", media_type="application/octet-stream")
 class GetProblemReport(Request, frozen=True):
     """Get a zip file for a bug report, with the recordings of the last play session.
 

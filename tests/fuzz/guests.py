@@ -143,7 +143,7 @@ def _http_seeds() -> Iterator[list[GuestRequest]]:
     ]
     through_proxy = (
         f"GET / HTTP/1.1\r\nHost: {PUBLIC_HOST}\r\nX-Forwarded-For: ::1, 192.0.2.1\r\n"
-        f'Authorization: Guest invite={INVITE}\r\nIf-None-Match: W/"a",\r\n "b"\r\n'
+        f'Cookie: __Host-bitcraps=invite={INVITE}\r\nIf-None-Match: W/"a",\r\n "b"\r\n'
         "Accept-Encoding: gzip;q=0.5\r\nExpect: 100-continue\r\nConnection: close\r\n\r\n"
     )
     yield [GuestRequest(THROUGH_PROXY, through_proxy.encode(), b"")]

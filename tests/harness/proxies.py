@@ -15,6 +15,9 @@ from transport.base import Address
 GUIDE = Path(__file__).parents[2] / "docs/how-to/host-on-the-internet.md"
 NAME, UPSTREAM = "craps.example.org", "127.0.0.1:7777"
 CACHE = "/var/cache/bitcraps"
+LOGIN = "team:dice"
+"""The user and the password that a proxy `with_password` asks for."""
+BCRYPT_LOGIN = "team $2b$04$dQiEc6IPOEtvtkQdCnHFNuB4OvCFplOcobNOcKz/O.iESfLQ2TqRW"
 NGINX_CONFIG = """
     daemon off; master_process off; user root; pid nginx.pid;
     events {{ worker_connections 40000; }}
@@ -44,7 +47,12 @@ def nginx_with(server: str, address: Address, url: str) -> Iterator[Server]:
 
 @contextmanager
 def nginx_proxy(
-    authority: Authority, address: Address, port: int, edit: Callable[[str], str] = str
+    authority: Authority,
+    address: Address,
+    port: int,
+    edit: Callable[[str], str] = str,
+    *,
+    with_password: bool = False,
 ) -> Iterator[Server]:
     """Serve the loopback `port` at `address`, after `edit` has changed the configuration."""
     certificate, _ = authority.issue(address.host)
@@ -53,6 +61,10 @@ def nginx_proxy(
         .replace("listen 443", f"access_log server.log; listen {address}")
         .replace(f"/etc/letsencrypt/live/{NAME}", str(certificate.parent))
     )
+    if with_password:
+        (users := certificate.with_name("users")).write_text(LOGIN.replace(":", ":{PLAIN}"))
+        login = f"auth_basic table; auth_basic_user_file {users};"
+        server = server.replace("location / {", f"location / {{ {login}")
     with nginx_with(server, address, f"https://{address}") as running:
         yield running
 
@@ -64,10 +76,14 @@ def nginx_without_tls(address: Address, port: int) -> AbstractContextManager[Ser
 
 
 @contextmanager
-def caddy_proxy(authority: Authority, address: Address, port: int) -> Iterator[Server]:
+def caddy_proxy(
+    authority: Authority, address: Address, port: int, *, with_password: bool = False
+) -> Iterator[Server]:
     """Serve the loopback `port` at `address`, and log the requests."""
     certificate, key = authority.issue(address.host)
     head = f"https://{address} {{\nbind {address.host}\ntls {certificate} {key}\nlog"
+    if with_password:
+        head += f"\nbasicauth {{\n{BCRYPT_LOGIN}\n}}"
     site = _from_guide("text", port).replace(f"{NAME} {{", head)
     with tempfile.TemporaryDirectory() as directory:
         Path(directory, "Caddyfile").write_text(f"{{\nadmin off\nauto_https off\n}}\n{site}")

@@ -447,7 +447,7 @@ class GuestServer(BaseServer):
         """
         if request.is_outside and not self._ask_desk(request):
             self.refusals.add(NEEDS_LINK.code)
-            raise OperatorError(NEEDS_LINK, ErrorCode.UNAUTHORIZED)
+            raise OperatorError(NEEDS_LINK, ErrorCode.NEEDS_LINK)
         if request.path not in {f"{API}/app", LIVE_PATH}:
             _require_game(self._app.value)
         return Guest(

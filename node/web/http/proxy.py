@@ -15,10 +15,15 @@ from node.network.public_url import IpNetwork
 from node.views.lobby import PROXY
 from node.web.http.server import HttpRequest, is_forwarded, is_local_host
 
-CREDENTIALS_SCHEME = "Guest "
-"""Starts an Authorization header that holds query parameters. Proxies log queries, but not this."""
+CREDENTIALS_COOKIE = "__Host-bitcraps"
+"""Holds the query parameters that admit a phone.
+
+Proxies log queries, and Caddy logs all headers except Cookie and Authorization. A browser needs
+Authorization for the password of a proxy.
+"""
 FORGED_ADDRESS = "203.0.113.113"
 """The client address that the address check claims. Nobody has it (RFC 5737)."""
+_CREDENTIALS = re.compile(f"(?:^|;) ?{CREDENTIALS_COOKIE}=([^;]*)")
 _FORWARDED_FOR = re.compile(rb"\nx-forwarded-for:([^\r\n]*)\r", re.IGNORECASE)
 _LOOPBACK_HOSTS = ("localhost", "127.", "[::1]")
 
@@ -53,9 +58,9 @@ class ReverseProxy:
             arrivals[:] = [request]
         if not self.is_outside(request):
             return request
-        query, credentials = request.query, request.headers.get("authorization", "")
-        if credentials.startswith(CREDENTIALS_SCHEME):
-            query += "&" + credentials.removeprefix(CREDENTIALS_SCHEME)
+        query = request.query
+        if (credentials := credentials_of(request)) is not None:
+            query += f"&{credentials}"
         return replace(
             request, is_outside=True, address=self.client_address(request), query=query,
             server_address=self.url().removeprefix("https://"),
@@ -108,6 +113,12 @@ class ReverseProxy:
             yield self._probes.setdefault(query, [])
         finally:
             del self._probes[query]
+
+
+def credentials_of(request: HttpRequest) -> str | None:
+    """Return the value of a request's `CREDENTIALS_COOKIE`, or None if it has none."""
+    match = _CREDENTIALS.search(request.headers.get("cookie", ""))
+    return None if match is None else match[1]
 
 
 def _last_address(forwarded_for: str) -> str:

@@ -125,6 +125,7 @@ class ErrorReply(msgspec.Struct, frozen=True):
 STATUSES = {
     ErrorCode.INVALID: 400,
     ErrorCode.UNAUTHORIZED: 401,
+    ErrorCode.NEEDS_LINK: 403,  # After a 401, a browser forgets the password of a proxy.
     ErrorCode.FORBIDDEN: 403,
     ErrorCode.NOT_FOUND: 404,
     ErrorCode.WRONG_METHOD: 405,

@@ -17,7 +17,9 @@ type JsonOf<Endpoint> = Endpoint extends {
   responses: { 200: { content: { "application/json": infer Body } } };
 }
   ? Complete<Body>
-  : never;
+  : Endpoint extends { responses: { 200: object } }
+    ? null
+    : never;
 
 declare global {
   /** The struct with this name, as the node sends it. */

@@ -1,6 +1,10 @@
-"""Generates the OpenAPI document of the HTTP API from the declarations of its requests."""
+"""Generates the OpenAPI document of the HTTP API from the declarations of its requests.
+
+It avoids the valid constructs on which common client generators fail (`test_generated_client.py`).
+"""
 
 import inspect
+import json
 import operator
 from collections.abc import Iterator, Sequence
 from functools import reduce
@@ -27,9 +31,8 @@ def openapi(routes: Sequence[Route]) -> dict[str, Any]:
     live = [route.request for route in routes if issubclass(route.request, LiveRequest)]
     messages = {"ClientMessage": reduce(operator.or_, live, Hello), "NodeMessage": NodeMessage}
     types += [*messages.values(), *map(reply_type, live)]
-    schemas, components = msgspec.json.schema_components(
-        types, ref_template="#/components/schemas/{name}"
-    )
+    exact = msgspec.json.schema_components(types, ref_template="#/components/schemas/{name}")
+    schemas, components = json.loads(json.dumps(exact), object_hook=_portable)
     for component in components.values():  # Python 3.13 removes this indentation by itself.
         if "description" in component:
             component["description"] = inspect.cleandoc(component["description"])
@@ -45,6 +48,7 @@ def openapi(routes: Sequence[Route]) -> dict[str, Any]:
         "tags": [
             {"name": "owner", "description": "Served on loopback, with the token in the link."},
             {"name": "guests", "description": "Served by the guest server, without a token."},
+            {"name": "everyone", "description": "Served by both."},
         ],
         "components": {
             "schemas": components,
@@ -60,6 +64,37 @@ def openapi(routes: Sequence[Route]) -> dict[str, Any]:
     }
 
 
+def _portable(schema: dict[str, Any]) -> dict[str, Any]:
+    """Describe a tagged union with `oneOf`, and a tuple as an array of a fixed length."""
+    if "discriminator" in schema:
+        return {"oneOf" if key == "anyOf" else key: value for key, value in schema.items()}
+    if "prefixItems" not in schema:
+        return schema
+    first, *others = schema["prefixItems"]
+    assert all(item == first for item in others), f"use a struct for mixed types: {schema}"
+    length = 1 + len(others)
+    rest = {key: value for key, value in schema.items() if key != "prefixItems"}
+    return rest | {"items": first, "minItems": length, "maxItems": length}
+
+
+def _list_form(schema: dict[str, Any]) -> dict[str, Any]:
+    """Describe a body that is one item or a list only as the list."""
+    return next((form for form in schema.get("anyOf", ()) if form.get("type") == "array"), schema)
+
+
+def _success(route: Route, summary: str, schema_of: dict[str, Any]) -> dict[str, object]:
+    """Return the OpenAPI response of a route's status 200."""
+    if route.media_type == "application/octet-stream":
+        schema = {"type": "string", "format": "binary"}
+    elif route.media_type:
+        schema = {"type": "string"}
+    elif (reply := reply_type(route.request)) is None:
+        return {"description": "The request has succeeded. The body is always `null`."}
+    else:
+        schema = schema_of[repr(reply)]
+    return {"description": summary, "content": {route.media_type or JSON: {"schema": schema}}}
+
+
 def _types_of(route: Route) -> Iterator[object]:
     yield from (field.type for field in url_fields(route))
     if body_type(route) is not None:
@@ -71,18 +106,12 @@ def _types_of(route: Route) -> Iterator[object]:
 def _operation(route: Route, schema_of: dict[str, Any]) -> dict[str, object]:
     """Return the OpenAPI operation of a route. `schema_of` has each type's schema by its `repr`."""
     summary, _, description = inspect.cleandoc(route.request.__doc__ or "").partition("\n\n")
-    text = {"schema": {"type": "string"}}
-    content: dict[str, object] = (
-        {route.media_type: text}
-        if route.media_type
-        else {JSON: {"schema": schema_of[repr(reply_type(route.request))]}}
-    )
     errors = {str(status): {"$ref": "#/components/responses/Error"} for status in STATUSES.values()}
     operation: dict[str, object] = {
         "operationId": route.request.__name__,
         "summary": summary,
         "description": description or summary,
-        "tags": [str(role.name).lower() for role in route.callers],
+        "tags": [str(route.callers.name).lower()],  # With two, a client would define it twice.
         "security": _SECURITY[route.callers],
         "parameters": [
             {
@@ -93,12 +122,12 @@ def _operation(route: Route, schema_of: dict[str, Any]) -> dict[str, object]:
             }
             for field in url_fields(route)
         ],
-        "responses": {"200": {"description": summary, "content": content}, **errors},
+        "responses": {"200": _success(route, summary, schema_of), **errors},
     }
     if (body := body_type(route)) is not None:
         fields = msgspec.structs.fields(route.request)
         operation["requestBody"] = {
             "required": route.body != ALL_FIELDS or any(field.required for field in fields),
-            "content": {JSON: {"schema": schema_of[repr(body)]}},
+            "content": {JSON: {"schema": _list_form(schema_of[repr(body)])}},
         }
     return operation

@@ -12,6 +12,7 @@ import pytest
 import trio
 import trio.testing
 from msgspec.structs import replace
+from websockets import Headers, http11
 
 from netsim.tiers.node.browser import Browser
 from node.app.requests import ROUTES
@@ -26,8 +27,9 @@ from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
 from node.views.lobby import PROXY, RELAY
 from node.web.api.routes import API
+from node.web.guests.public_check import explain_reply
 from node.web.http.budget import Budget, Client, Part
-from node.web.http.proxy import FORGED_ADDRESS, ReverseProxy
+from node.web.http.proxy import CREDENTIALS_COOKIE, FORGED_ADDRESS, ReverseProxy
 from node.web.http.server import HttpRequest, HttpServer, Response
 from tests.harness import raw_socket as raw
 from tests.node.nodes import until
@@ -58,7 +60,8 @@ async def host(lobby: GuestHost) -> GuestHost:
 
 def from_outside(host: GuestHost, target: str, credentials: str, **headers: str) -> HttpRequest:
     name = host.feed.public_url.removeprefix("https://")
-    headers |= {"host": name, FORWARDED: CLIENT, "authorization": f"Guest {credentials}"}
+    cookie = f"{CREDENTIALS_COOKIE}={credentials}"
+    headers = {"cookie": cookie, **headers, "host": name, FORWARDED: CLIENT}
     request = replace(request_for(target), headers=headers, address="127.0.0.1")
     return host.server.proxy.resolve(request)
 
@@ -84,7 +87,7 @@ async def is_admitted(host: GuestHost, credentials: str) -> bool:
     status = (await get(host, f"{API}/app", credentials)).status
     async with outside_socket(host, credentials) as socket:
         first = await socket.live.receive()
-    return {(200, "app"): True, (401, "error"): False}[status, first["type"]]
+    return {(200, "app"): True, (403, "error"): False}[status, first["type"]]
 
 
 def code_of(host: GuestHost) -> str:
@@ -224,8 +227,41 @@ async def test_without_the_code_only_the_pages_files_are_served(host: GuestHost)
                 request = from_outside(host, API + route.path, credentials)
                 response = await host.server.handle_request(replace(request, method=route.method))
                 assert isinstance(response, Response)
-                assert response.status == 401, route.path
+                assert response.status == 403, route.path
+                assert b'"needs_link"' in response.body, route.path
     assert (await host.fetch(f"{API}/table")).status == 200, "the Wi-Fi needs no code"
+
+
+async def test_password_and_cookies_of_a_proxy_change_nothing(host: GuestHost) -> None:
+    ours = f"{CREDENTIALS_COOKIE}={code_of(host)}"
+    for cookie, status in (f"a=1; {ours}; b=2", 200), (f"other{ours}", 403), (f"a={ours}", 403):
+        response = await get(host, f"{API}/app", cookie=cookie, authorization="Basic dGVhbTpkaWNl")
+        assert response.status == status, cookie
+        assert "WWW-Authenticate" not in dict(response.headers)
+
+
+@pytest.mark.parametrize(
+    ("status", "locations", "words"),
+    [
+        (101, [], "leads to another server (status 101): point the proxy at port 7777"),
+        (200, [], "shows another web site"),
+        (302, [f"{OTHER_URL}/in?token=1", "/"], f"redirects to {OTHER_URL}/in (status 302)"),
+        (307, ["/" + "a" * 500], f"redirects to /{'a' * 99} (status"),
+        (308, ["\x9b2J"], "redirects to another address"),
+        (301, [], "redirects to another address"),
+        (401, [], "asks for a password"),
+        (403, [], "refuses this computer"),
+        (404, [], "pass all paths of this name to port 7777"),
+        (429, [], "limits requests"),
+        (502, [], "cannot reach this table (status 502): point the proxy at port 7777"),
+        (599, [], "(status 599): look for the reason in the proxy's log"),
+    ],
+)
+def test_check_names_what_the_proxy_has_answered(
+    status: int, locations: list[str], words: str
+) -> None:
+    headers = Headers([("Location", each) for each in locations])
+    assert words in explain_reply(http11.Response(status, "", headers), 7777)
 
 
 async def test_code_shows_the_table_but_no_local_address(host: GuestHost) -> None:
@@ -362,7 +398,7 @@ async def test_pass_from_a_blocked_address_does_not_outlast_a_reset(lobby: Guest
             pass
         (await lobby.node.place()).decide_address(PROXY, "blocked")
         assert not await is_admitted(lobby, pass_of(MAL))
-        assert (await socket.next("error"))["code"] == "unauthorized"
+        assert (await socket.next("error"))["code"] == "needs_link"
 
 
 @pytest.mark.parametrize("resets", [True, False])
@@ -370,7 +406,7 @@ async def test_watcher_is_cut_off_when_the_link_ends(host: GuestHost, *, resets:
     async with outside_socket(host, code_of(host)) as socket:
         await socket.next("table")
         await (Control(host.node).call(ResetInvite()) if resets else host.server.set_public_url(""))
-        assert (await socket.next("error"))["code"] == "unauthorized"
+        assert (await socket.next("error"))["code"] == "needs_link"
         assert socket.document["guest_address"] == URL
 
 
@@ -382,7 +418,7 @@ async def test_socket_of_a_seat_outlasts_a_reset_but_not_its_removal(host: Guest
         await Control(host.node).call(ResetInvite())
         assert (await socket.call("join", **await host.join_fields(GUS, "Gus")))["status"] == "done"
         await host.table.place.remove("Gus")
-        assert (await socket.next("error"))["code"] == "unauthorized"
+        assert (await socket.next("error"))["code"] == "needs_link"
 
 
 @pytest.mark.extended
@@ -424,7 +460,7 @@ async def test_socket_that_looked_local_ends_when_the_table_becomes_public(host:
     async with host.socket() as socket:
         await socket.next("table")
         await host.server.set_public_url(URL)
-        assert (await socket.next("error"))["code"] == "unauthorized"
+        assert (await socket.next("error"))["code"] == "needs_link"
 
 
 async def test_pages_policy_does_not_repeat_the_host_that_a_proxy_has_set(host: GuestHost) -> None:

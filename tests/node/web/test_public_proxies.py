@@ -15,9 +15,10 @@ from playwright.sync_api import Browser, Page, expect
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.views.lobby import PROXY
+from node.web.http.proxy import CREDENTIALS_COOKIE
 from node.web.static_files import first_visit_paths
 from tests.fork_server import run_module
-from tests.harness.proxies import caddy_proxy, nginx_proxy
+from tests.harness.proxies import LOGIN, caddy_proxy, nginx_proxy
 from tests.harness.servers import Authority, Server
 from tests.node.processes import wait_until
 from tests.node.web.accessibility import assert_accessible
@@ -25,11 +26,10 @@ from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player
 from tests.node.web.conftest import PHONE, Visit, start_node
 from tests.node.web.phones import TIMEOUT_MS, ask_for_seat
 from tests.ports import free_address
-from transport.base import Address
 
 pytestmark = [pytest.mark.extended, pytest.mark.process, pytest.mark.page_modules]
 
-RunProxy = Callable[[Authority, Address, int], AbstractContextManager[Server]]
+RunProxy = Callable[..., AbstractContextManager[Server]]
 SHORT_MATCH = {"hands": "1", "betting_min_ms": "0"}
 TAPS_MAX = 3_000
 """Enough for a hand of a hundred rolls."""
@@ -40,14 +40,24 @@ TAP_JS = """async () => {
   const card = !hasBet && document.querySelector("button.offer-card");
   (card || document.getElementById("primary")).click();
 }"""
+CHECKS_JS = "import('/lib/store.js').then(({ game }) => [...game.rollValidity.values()])"
+STRANGER_JS = """async () => {
+  document.cookie = "__Host-bitcraps=; Path=/; Secure";
+  return (await fetch(`${location.origin}/api/v1/app`)).status;
+}"""
+"""Makes a request that the node refuses. The browser must keep the proxy's password after it."""
+NO_COOKIES_JS = """
+  Object.defineProperty(navigator, "cookieEnabled", { value: false });
+  Object.defineProperty(document, "cookie", { get: () => "", set() {} });
+"""
 MISTAKES = {
     "passes no WebSocket": (r"proxy_set_header Upgrade .*", ""),
     "changes the origin": ("(?=proxy_pass)", "proxy_set_header Origin http://127.0.0.1;"),
     "passes no client address": (r"proxy_set_header X-Forwarded-For .*", ""),
     "make it set X-Forwarded-For": (r"\$remote_addr", '""'),
     "changes the name": (r"\$host", "bitcraps"),
-    "drops the table's code": ("(?=proxy_pass)", 'proxy_set_header Authorization "";'),
-    "does not lead to this table (status 404)": (r"proxy_pass .*", "return 404;"),
+    "drops the table's code": ("(?=proxy_pass)", 'proxy_set_header Cookie "";'),
+    "does not know this name or path (status 404)": (r"proxy_pass .*", "return 404;"),
 }
 """What the check says after each substitution in the configuration of nginx."""
 
@@ -112,9 +122,8 @@ def test_phone_plays_a_match_and_keeps_its_seat_after_a_reset(
         remote.reload()
         remote.locator("button.offer-card").first.wait_for()
         play_to_the_end(remote)
-        checks = "import('/lib/store.js').then(({ game }) => [...game.rollValidity.values()])"
-        wait_until(lambda: any(remote.evaluate(checks)))
-        assert False not in remote.evaluate(checks)
+        wait_until(lambda: any(remote.evaluate(CHECKS_JS)))
+        assert False not in remote.evaluate(CHECKS_JS)
         assert not remote.locator("iframe").count(), "the page must not fail over"
 
         ended = anna.wait_for_view(lambda view: view["ended"])
@@ -125,6 +134,50 @@ def test_phone_plays_a_match_and_keeps_its_seat_after_a_reset(
         assert "/api/v1/" in log
         assert link.partition("=")[2] not in log
         assert "pass=" not in log
+
+
+@pytest.mark.parametrize("run_proxy", [caddy_proxy, nginx_proxy])
+def test_phone_gets_its_result_through_a_proxy_with_a_password(
+    authority: Authority, start_app: Callable[..., App], remote: Page, run_proxy: RunProxy
+) -> None:
+    address = free_address()
+    anna = start_app("Anna", "--public-url", f"https://{address}")
+    link = anna.open_lobby(preset="match", rules=SHORT_MATCH)["lobby"]["link"]
+    anna.call("app/use-as-table", {"on": True})
+    with run_proxy(authority, address, guest_port(anna.data_dir), with_password=True) as proxy:
+        assert status_of(proxy, "/") == 401
+        check = anna.call("guests/check", {})["finding"]
+        assert check["works"] is None
+        assert "asks for a password (status 401)" in check["message"]
+        # Playwright's own credentials would also answer a prompt that a person must never see.
+        remote.goto(f"https://{LOGIN}@{address}/licenses.txt")
+        remote.goto(link)
+        assert remote.evaluate(STRANGER_JS) == 403
+        ask_for_seat(remote, "Gus")
+        anna.wait_for(lambda state: state["lobby"]["count"] == 2)
+        anna.start_game()
+        remote.locator("button.offer-card").first.wait_for()
+        play_to_the_end(remote)
+        wait_until(lambda: any(remote.evaluate(CHECKS_JS)))
+        expect(remote.locator(".podium")).to_contain_text("Gus")
+        remote.get_by_role("button", name="Ledger and charts").click()
+        with remote.expect_download() as download:
+            remote.get_by_role("button", name="Download CSV").click()
+        assert "Gus" in download.value.path().read_text("utf-8")
+        assert link.partition("=")[2] not in proxy.log.read_text()
+
+
+def test_phone_without_cookies_gets_its_requests_through(
+    authority: Authority, start_app: Callable[..., App], remote: Page
+) -> None:
+    address = free_address()
+    anna = start_app("Anna", "--public-url", f"https://{address}")
+    link = anna.open_lobby()["lobby"]["link"]
+    remote.add_init_script(NO_COOKIES_JS)
+    with caddy_proxy(authority, address, guest_port(anna.data_dir)):
+        remote.goto(link)
+        request = "import('/net/api.js').then(({ request }) => request('GET', 'app'))"
+        assert remote.evaluate(request)["stage"] == "lobby"
 
 
 def test_phone_names_the_proxy_and_offers_only_a_link_that_works(
@@ -175,8 +228,8 @@ def test_field_beside_the_qr_code_sets_the_address_for_good(
         page.close()
         anna.kill()
         anna.start()
-        code = f"Guest {urlsplit(link).fragment}"
-        wait_until(lambda: status_of(proxy, "/api/v1/table", Authorization=code) == 200)
+        code = f"{CREDENTIALS_COOKIE}={urlsplit(link).fragment}"
+        wait_until(lambda: status_of(proxy, "/api/v1/table", Cookie=code) == 200)
 
 
 def test_field_explains_a_bad_address_and_a_failed_check(
@@ -211,7 +264,7 @@ def test_check_names_each_mistake_and_none_opens_the_table(
         edit = partial(re.sub, *change)
         with nginx_proxy(authority, address, guest_port(anna.data_dir), edit) as proxy:
             assert words in finding(anna)
-            assert status_of(proxy, "/api/v1/app") in {401, 403, 404, 421}
+            assert status_of(proxy, "/api/v1/app") in {403, 404, 421}
 
 
 def test_proxy_that_passed_a_forged_address_is_not_believed_after_a_restart(
@@ -257,7 +310,7 @@ def test_nginx_keeps_one_compressed_copy_of_a_file_and_no_private_reply(
     code = anna.open_lobby()["lobby"]["link"].partition("#")[2]
     with nginx_proxy(authority, address, guest_port(anna.data_dir)) as proxy:
         assert status_of(proxy, f"/api/v1/app?{code}") == 200
-        assert status_of(proxy, "/api/v1/app") == 401
+        assert status_of(proxy, "/api/v1/app") == 403
         encoding_for("gzip", "br")  # nginx joins these headers, and the node reads only the last.
         anna.kill()
         assert encoding_for("gzip, br") == "gzip"
@@ -276,7 +329,7 @@ def test_proxy_on_another_address_must_be_named(
         with nginx_proxy(authority, address, guest_port(app.data_dir), edit) as proxy:
             app.call("guests/public", {"url": proxy.url})
             assert finding(app).endswith(ending)
-            assert status_of(proxy, "/api/v1/app") == 401
+            assert status_of(proxy, "/api/v1/app") == 403
 
 
 @pytest.mark.parametrize("run_proxy", [caddy_proxy, nginx_proxy])

@@ -76,7 +76,7 @@ def check_owner_api(app: App, *options: str) -> None:
 def test_owner_server_at_a_table_matches_the_openapi_file(app: App) -> None:
     app.open_lobby()
     app.start_game()
-    check_owner_api(app, "--include-tag", "owner", "--exclude-operation-id-regex", CLOSES_TABLE)
+    check_owner_api(app, "--exclude-tag", "guests", "--exclude-operation-id-regex", CLOSES_TABLE)
 
 
 def test_owner_server_at_home_matches_the_openapi_file(
@@ -96,4 +96,4 @@ def test_owner_server_at_home_matches_the_openapi_file(
 def test_guest_server_matches_the_openapi_file(app: App) -> None:
     port = urlsplit(app.open_lobby()["lobby"]["link"]).port
     app.start_game()
-    check_api(app, port, "--include-tag", "guests")
+    check_api(app, port, "--exclude-tag", "owner")

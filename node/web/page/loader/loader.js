@@ -33,7 +33,9 @@ async function fetchBody(url, cache) {
   const silenceMs = cache === "reload" ? REPEATED_SILENCE_MS : SILENCE_MS;
   const abortLater = () => setTimeout(() => request.abort(), silenceMs);
   let timer = abortLater();
-  const { ok, status, body } = await fetch(url, { cache, signal: request.signal });
+  // A relative URL would inherit a password from the page's link, and `fetch` refuses those.
+  const target = new URL(url, location.origin + location.pathname);
+  const { ok, status, body } = await fetch(target, { cache, signal: request.signal });
   if (status === 429 || status >= 500) throw new Error(`${url}: status ${status}`);
   if (!ok || !body) throw new WrongAnswer(`${url}: status ${status}`);
   const reader = body.getReader();

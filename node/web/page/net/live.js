@@ -217,7 +217,7 @@ function callListener(call) {
 
 /** @param {Failure & {code?: string}} failure @param {Server} source */
 function showFailure({ error, code }, source) {
-  const isRefused = !source.url && (code === "unauthorized" || code === "forbidden");
+  const isRefused = !source.url && ["unauthorized", "needs_link", "forbidden"].includes(code ?? "");
   // The table screen explains a refusal.
   if (isRefused) showApp(BARE_TABLE);
   else if (lastApp && (isOwner || lastApp.lobby)) showApp({ ...lastApp, isOffline: true });
@@ -241,7 +241,7 @@ export async function followApp(listener) {
     while (isIdle()) await pause();
     const [attempt, source] = [connection, server];
     const failure = await attempt.run(failures);
-    if (isOutside && failure.code === "unauthorized") return listener.onShutOut();
+    if (isOutside && failure.code === "needs_link") return listener.onShutOut();
     if (attempt.hasState) failures = 0;
     if (isIdle()) continue;
     showFailure(failure, source);

@@ -1,9 +1,11 @@
-/** @file Asks servers over HTTP whether they are worth a socket. */
+/** @file Asks servers whether they are worth a socket, and whether they accept the link. */
 
 import { sleep } from "../lib/sleep.js";
+import { guestInvite } from "../lib/viewer.js";
 import { readJson } from "./received.js";
-import { timeoutSignal } from "./retry.js";
+import { GUEST_TIMEOUT_MS, timeoutSignal } from "./retry.js";
 import { fetchFrom, hasFailedOver, otherFallbacks, server, useServer } from "./servers.js";
+import { LiveSocket } from "./socket.js";
 
 const PROBE_TIMEOUT_MS = 3_000;
 /** Nodes gain a quorum at slightly different times, and a needless switch would cost a tap. */
@@ -35,6 +37,28 @@ export async function isReachable(url, signal) {
     return false;
   }
 }
+
+/**
+ * Try this tab's public link as a friend would, who has no seat. An HTTP request could not do that,
+ * because its cookie may hold the pass.
+ *
+ * @returns {Promise<"valid" | "refused" | "unanswered">}
+ */
+export const tryPublicLink = () =>
+  new Promise((resolve) => {
+    const socket = new LiveSocket(server, {
+      onOpen: () => socket.sendHello({ invite: guestInvite }),
+      onApp() {
+        resolve("valid");
+        socket.close();
+      },
+      onTable() {},
+      onAlive() {},
+      onClose: ({ code }) => resolve(code === "needs_link" ? "refused" : "unanswered"),
+    });
+    socket.closeAfter(GUEST_TIMEOUT_MS);
+    socket.open();
+  });
 
 /**
  * Resolve to the JSON with which the server at `url` answers a GET, or to null.

@@ -9,10 +9,13 @@ import { addOn } from "../lib/add_on.js";
 import { errorText } from "../lib/format.js";
 import { localStorage } from "../lib/storage.js";
 import { guestInvite, isOutside, isOwner, ownerToken } from "../lib/viewer.js";
-import { GUEST_TIMEOUT_MS, retryDelay, timeoutSignal } from "./retry.js";
+import { GUEST_TIMEOUT_MS, retryDelay } from "./retry.js";
 import { seatPass } from "./seat_pass.js";
 
 const API = "/api/v1/";
+/** See node/web/http/proxy.py. Tabs share it, so each request sets it anew. */
+const CREDENTIALS_COOKIE = "__Host-bitcraps";
+const COOKIE_ATTRIBUTES = "Path=/; Secure; SameSite=Strict; Max-Age=60";
 /**
  * Guests add no headers, so their cross-origin requests need no CORS preflight.
  *
@@ -77,19 +80,19 @@ export function passFor(url) {
  */
 export const inviteFor = (url) => (url ? "" : guestInvite);
 
-/** @param {string} path @param {string} pass @param {RequestInit} options */
-function fetchFromOutside(path, pass, options) {
-  // A proxy would log a query.
-  const headers = { Authorization: `Guest invite=${encodeURIComponent(guestInvite)}&pass=${pass}` };
-  return fetch(API + path, { ...FETCH_DEFAULTS, ...options, headers });
-}
-
-/** Try this tab's public link as a friend would, who has no seat. */
-export async function tryPublicLink() {
-  const signal = timeoutSignal(GUEST_TIMEOUT_MS, server.requests.signal);
-  const response = await fetchFromOutside("app", "", { signal }).catch(() => null);
-  if (response?.ok) return "valid";
-  return response?.status === 401 ? "refused" : "unanswered";
+/**
+ * Put a guest's credentials where the next request has them. Return those that go into its query.
+ *
+ * @param {string} url
+ */
+function presentCredentials(url) {
+  const pass = passFor(url);
+  if (!isOutside) return pass && `pass=${pass}`;
+  const credentials = `invite=${encodeURIComponent(guestInvite)}&pass=${pass}`;
+  if (!navigator.cookieEnabled) return credentials;
+  // biome-ignore lint/suspicious/noDocumentCookie: Older phones have no Cookie Store API.
+  document.cookie = `${CREDENTIALS_COOKIE}=${credentials}; ${COOKIE_ATTRIBUTES}`;
+  return "";
 }
 
 /**
@@ -101,10 +104,11 @@ export async function tryPublicLink() {
  */
 export function fetchFrom(url, path, options) {
   if (addOn) return addOn.linkTo(url).get(API + path, options.signal);
-  const pass = passFor(url);
-  if (isOutside) return fetchFromOutside(path, pass ?? "", options);
-  const query = pass && `${path.includes("?") ? "&" : "?"}pass=${pass}`;
-  return windowFor(url).fetch(url + API + path + query, { ...FETCH_DEFAULTS, ...options });
+  const credentials = presentCredentials(url);
+  const query = credentials && `${path.includes("?") ? "&" : "?"}${credentials}`;
+  // A relative URL would inherit a password from the page's link, and `fetch` refuses those.
+  const target = (url || location.origin) + API + path + query;
+  return windowFor(url).fetch(target, { ...FETCH_DEFAULTS, ...options });
 }
 
 /**

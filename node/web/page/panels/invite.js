@@ -6,7 +6,7 @@ import { formatList, nodeText } from "../lib/format.js";
 import { app, game } from "../lib/store.js";
 import { guestInvite, isOutside, isOwner, isPublicAddress, isRemote } from "../lib/viewer.js";
 import { request } from "../net/api.js";
-import { tryPublicLink } from "../net/servers.js";
+import { tryPublicLink } from "../net/probes.js";
 import { t } from "../texts/catalog.js";
 import { primaryButton } from "../ui/controls.js";
 import { copyText, openSheet, refreshSheet } from "../ui/dialog.js";
