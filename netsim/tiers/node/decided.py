@@ -16,6 +16,7 @@ from netsim.tiers.node.party import Party, Press
 from netsim.tiers.node.tables import ObservedTable
 from node.control.requests import DecideRequest, GetStandings, RemovePlayer, RemoveReply
 from node.game.params import JoinRule
+from node.replica.names import TABLE_MARK
 from node.results.report import UNCOUNTED, ResultView, StandingsReport
 from node.storage.table_file import params_of
 from node.views.lobby import JoinRequestView, PhoneStart
@@ -145,8 +146,6 @@ class DecisionWatch:
     def _see_phone_start(self, start: PhoneStart | None) -> None:
         if start is not None:
             self.decisions.check(Fact.OWNER_STARTS, shown=not start.id)
-            if start.id:  # The phones may be faster than the player's own click.
-                self._agreements.append(_NO_AGREEMENT)
 
     def _check_question(self, view: TableView, table: ObservedTable) -> None:
         """Check that a node does not suggest Continue for a short absence."""
@@ -177,7 +176,10 @@ class DecisionWatch:
         agreements, self._agreements, self._table = self._agreements, [], table
         hosts, decisions = self._party.tables.hosts, self.decisions
         founders = [hosts.numbers[each.identity] for each in table.table.descriptor.members]
-        if not agreements or self._computer.index not in founders:
+        first = table.table.descriptor.members[0]
+        # Phones can start a sole table, even before its screen has been looked at.
+        is_sole = len(founders) == 1 and first.nickname.endswith(TABLE_MARK)
+        if not agreements or is_sole or self._computer.index not in founders:
             return
         for name in agreements[0].approved:
             is_agreed = all(name in each.approved for each in agreements)

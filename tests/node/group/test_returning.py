@@ -524,6 +524,8 @@ async def test_joining_a_next_game_does_not_confirm_the_weaker_of_two_branches(
         held = best()
         assert held is not None
         results.decide(held.id.hex()[:ID_CHARS], counts=True)
+        report = await table_of(carla).game_report(better)
+        assert (report.charts, report.owner) == (None, carla.keys.identity.public_key.hex())
         await ben.go_home()
         resume(anna)
         await until(lambda: bool(results.verified(bytes.fromhex(weaker))))
