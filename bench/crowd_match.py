@@ -69,7 +69,8 @@ class App(Computer):
         async with trio.open_nursery() as nursery:
             with self.log.open("ab") as log:
                 command = *OWN_COMMAND, *self.arguments
-                self.process = await nursery.start(partial(trio.run_process, command, stderr=log))
+                start = partial(trio.run_process, command, stdout=subprocess.DEVNULL, stderr=log)
+                self.process = await nursery.start(start)
             link = urlsplit(await self._wait_for_link())
             async with Browser().open_live(link.netloc, {"token": link.fragment}) as socket:
                 task_status.started()

@@ -63,9 +63,9 @@ def measure_until_link(*command: str | Path, **environment: str) -> Seconds:
         with subprocess.Popen(
             [*command, "app", "--no-browser", "--data", Path(directory, "data")],
             env={**os.environ, "PYTHONDONTWRITEBYTECODE": "", **environment},
-            stdin=subprocess.DEVNULL, stderr=subprocess.PIPE,
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
         ) as app:  # fmt: skip
-            if not any(b"http://" in line for line in app.stderr or ()):
+            if not any(b"http://" in line for line in app.stdout or ()):
                 sys.exit(f"{command[0]} printed no link")
             launcher = psutil.Process(app.pid)
             seconds = Seconds(time.perf_counter() - start, sum(launcher.cpu_times()[:2]))

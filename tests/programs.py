@@ -22,8 +22,9 @@ from tests.namespaces import UNSHARE_PREFIX
 
 BIOME = Path(__file__).parent.parent / "node_modules/.bin/biome"
 UNICODE_DATA = Path("/usr/share/unicode")
-BARE_PACKAGES = frozenset({"firefox-esr", "webkit2gtk-driver", "xvfb"})
-"""Installed without what they recommend: much of a desktop, and fonts that would alter the page."""
+BARE_PACKAGES = frozenset({"firefox-esr", "prometheus", "webkit2gtk-driver", "xvfb"})
+"""Installed without what they recommend: services, a desktop, and fonts that alter the page."""
+SERVICES = frozenset({*SERVER_PACKAGES.values(), "prometheus"})
 
 
 @dataclass(frozen=True)
@@ -83,6 +84,7 @@ REQUIREMENTS = {
     ),
     "servers": Requirement("mosquitto, nats-server, nginx, Caddy and coturn", SERVER_PACKAGES),
     "tinyproxy": Requirement("tinyproxy", {"tinyproxy": "tinyproxy-bin"}),
+    "promtool": Requirement("promtool", {"promtool": "prometheus"}),
     "dnsmasq": Requirement("dnsmasq", {"dnsmasq": "dnsmasq-base"}),
     "strace": Requirement(
         "strace, and the permission to trace processes",
@@ -141,7 +143,7 @@ def install(packages: Sequence[str]) -> bool:
     if not shutil.which("apt-get") or not os.access("/var/lib/dpkg", os.W_OK):
         return False
     # The tests start their own servers. The packages would also start them at every boot.
-    services = [package for package in packages if package in SERVER_PACKAGES.values()]
+    services = [package for package in packages if package in SERVICES]
     if services and Path("/run/systemd/system").exists():
         subprocess.run(["systemctl", "--quiet", "mask", *services], check=True)
     print(f"Installing {', '.join(packages)}", flush=True)

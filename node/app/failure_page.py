@@ -16,7 +16,7 @@ from node.errors import FolderError, OperatorError, describe_error, printable_li
 from node.storage.folder import choose_spare, find_spare
 from node.system import LOCAL_DISK_DIR
 from node.views.wording import as_sentence
-from node.web.http.server import HttpRequest, Response, serve_on_loopback
+from node.web.http.server import HttpRequest, Response, serve_apart
 from node.web.owner import listen_on_loopback, new_token
 from node.web.static_files import CONTENT_TYPES, served_page, static_response
 
@@ -86,7 +86,7 @@ async def _serve(texts: Sequence[str], form: str = "") -> bool:
         listener = await listen_on_loopback(0, "")
         async with trio.open_nursery() as nursery:
             nursery.cancel_scope.relative_deadline = BROWSER_TIMEOUT_SECONDS
-            nursery.start_soon(serve_on_loopback, respond, listener)
+            nursery.start_soon(serve_apart, respond, listener)
             port = listener.socket.getsockname()[1]
             if not await open_browser(f"http://127.0.0.1:{port}{secret_path}"):
                 nursery.cancel_scope.cancel()

@@ -16,6 +16,7 @@ import trio
 from msgspec.structs import replace
 
 from node.app.lobby_console import LobbyConsole
+from node.app.monitor import Monitor
 from node.app.servers import GetLinks, Servers
 from node.app.table_services import BotOptions, serve_table
 from node.control.control import Control, NodeAccess
@@ -26,12 +27,12 @@ from node.errors import (
     NodeEndedError,
     NoTableError,
     OperatorError,
-    install_hint,
 )
 from node.group.addresses import SEATS_PER_ADDRESS
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
 from node.network.public_url import NOT_PUBLIC, PublicOptions
 from node.recording.log_setup import app_log
+from node.recording.stderr_log import is_stderr_a_log
 from node.runtime.events import Event, EventsDropped, GroupChanged, Notice, StageChanged
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
@@ -41,9 +42,17 @@ from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.version_mark import require_no_other_version
 from node.system import has_desktop, is_terminal
-from node.terminal.console import Keyboard, keyboard, print_guest_link, run_terminal, tell
+from node.terminal.console import (
+    Keyboard,
+    keyboard,
+    print_guest_link,
+    run_terminal,
+    tell,
+    tell_secret,
+)
 from node.terminal.status_text import QUIT_STOPS_NODE, QuitTexts
 from node.views.wording import as_sentence
+from transport.base import Address
 
 if TYPE_CHECKING:
     from node.app.demo_table import DemoPlan
@@ -66,7 +75,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         exit_on_eof: Stop the node when standard input closes.
         page_port: Serve the page on this loopback port, or on any if it is 0.
         guests: Whether to serve players who have only a browser.
-        metrics: The loopback port for `/metrics` and `/health`.
+        metrics: The address for `/metrics` and `/health`.
         qr: Print a lobby's invite as a QR code too.
         how_to_start: The words shown to a host before "to begin when everyone is here".
     """
@@ -76,7 +85,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     exit_on_eof: bool = False
     page_port: int | None = None
     guests: bool = False
-    metrics: int | None = None
+    metrics: Address | None = None
     qr: bool = False
     how_to_start: str = "Type `start`"
 
@@ -94,7 +103,7 @@ async def _printing(node: Node, show_stage: Callable[[StageChanged], None]) -> A
     """
 
     def show(event: Event | EventsDropped) -> None:
-        if isinstance(event, Notice):
+        if isinstance(event, Notice) and not (event.is_logged and is_stderr_a_log()):
             tell(event.text)
         elif isinstance(event, StageChanged):
             show_stage(event)
@@ -147,6 +156,7 @@ async def run_node(
         begin(node)
         servers = Servers(node, nursery)
         await servers.open_socket()
+        await Monitor(node, servers, wants_phones=options.guests).start(nursery, options.metrics)
         serve = partial(serve_table, node, bot=options.bot)
         nursery.start_soon(node.for_each_table, serve)
         nursery.start_soon(node.for_each_table, servers.serve_phones)
@@ -169,20 +179,11 @@ async def run_node(
 async def _start_servers(
     node: Node, servers: Servers, options: RunOptions, nursery: trio.Nursery
 ) -> None:
-    """Start the metrics server, the player's web page and the guest server, as `options` ask.
+    """Start the player's web page and the guest server, as `options` ask.
 
     A guest is a player who has only a browser. If `options` ask for no guests but the table
     uses internet play, this waits until the node has created its guest server.
     """
-    if options.metrics is not None:
-        try:
-            from node.web.metrics import serve_metrics
-        except ImportError:
-            raise OperatorError(
-                f"--metrics needs a package that is not installed: {install_hint('metrics')}"
-            ) from None
-        port = await nursery.start(serve_metrics, Control(node), options.metrics)
-        tell(f"Metrics: http://127.0.0.1:{port}/metrics")
     if options.page_port is not None or options.guests:
         link = await servers.page.link(options.page_port or 0, "--page-port")
         await _show_link(link, opens_browser=is_terminal(sys.stdout))
@@ -210,7 +211,7 @@ async def _invite_guests(
 
 async def _show_link(link: str, *, opens_browser: bool) -> None:
     """Print the player's private link to the app, and open it in a browser if `opens_browser`."""
-    tell(f"Your private link:\n  {link}")
+    tell_secret(f"Your private link:\n  {link}")
     if opens_browser:
         await open_browser(link)
 
@@ -231,6 +232,8 @@ async def run_app(
     *,
     public: PublicOptions = NOT_PUBLIC,
     seats_per_address: int = SEATS_PER_ADDRESS,
+    metrics: Address | None = None,
+    json_log: bool = False,
     port: int = 0,
     opens_browser: bool = True,
     demo: "tuple[DemoPlan, bool] | None" = None,
@@ -243,6 +246,8 @@ async def run_app(
         internet: Overrides the configuration file's settings for internet play.
         public: The public address for phones, and its proxy.
         seats_per_address: See `NodeOptions`.
+        metrics: See `RunOptions`.
+        json_log: See `NodeOptions`.
         port: The page's loopback port, or 0 for the previous one if that is free.
         opens_browser: Whether to open the link as well as print it.
         demo: Start at this practice table, with or without guests. The terminal plays the
@@ -259,6 +264,7 @@ async def run_app(
         internet=internet,
         public=public,
         seats_per_address=seats_per_address,
+        json_log=json_log,
     )
     node = Node(data_dir, options, keys)
     async with AsyncExitStack() as stack:
@@ -277,6 +283,7 @@ async def run_app(
                 await _show_link(link, opens_browser=opens_browser)
                 return
         servers = Servers(node, nursery)
+        await Monitor(node, servers, wants_phones=bool(public.url)).start(nursery, metrics)
         home = await servers.start_home(resumes=demo is None)
         link = await home.link(port, "--port")
         await servers.open_socket()

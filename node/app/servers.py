@@ -26,6 +26,7 @@ from transport.wakeup import wait_for_tick
 if TYPE_CHECKING:
     from node.app.home import Home
     from node.app.page import OwnerPage
+    from node.web.guests.server import GuestServer
 
 ROUTES = Routes(control.ROUTES)
 """All routes of the local socket."""
@@ -59,6 +60,11 @@ class Servers:
         page = kind(self._node, requests.ROUTES, self._nursery)
         self._nursery.start_soon(page.run)
         return page
+
+    @property
+    def guests(self) -> "GuestServer | None":
+        """The server for phones, or None if there is none. Unlike `page`, this starts nothing."""
+        return self.page.shown.guests.value if "page" in vars(self) else None
 
     async def start_home(self, *, resumes: bool) -> "Home":
         """Start the app on a node that has a Home, but neither its page's server nor its socket.

@@ -18,6 +18,7 @@ from contextlib import contextmanager, suppress
 import trio
 
 from node.errors import OperatorError
+from node.recording.stderr_log import drain_stderr_log
 from node.storage.config import DataDir
 from node.storage.files import lock_data_dir
 from node.system import fork_with_pipe
@@ -97,6 +98,7 @@ def fork_standby(data_dir: DataDir) -> Heartbeat:
     reason = ""
     while True:
         primary_pid = os.getpid()
+        drain_stderr_log()
         try:
             is_standby, pipe = fork_with_pipe()
         except OSError as error:
@@ -108,6 +110,7 @@ def fork_standby(data_dir: DataDir) -> Heartbeat:
         reason = _watch_primary(pipe, primary_pid)
         os.close(pipe)
         if not reason or not _wait_for_lock(data_dir):
+            drain_stderr_log()
             os._exit(0)
         tell(
             f"bitcraps: the node in {data_dir.root} {reason}; process {os.getpid()} is taking over"

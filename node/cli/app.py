@@ -17,7 +17,7 @@ from node.cli.options import (
     public_options,
     unlock,
 )
-from node.cli.run_options import seats_per_address_option
+from node.cli.run_options import monitoring_options, seats_per_address_option, start_stderr_log
 from node.errors import OperatorError
 from node.network.public_url import PublicOptions
 from node.storage.config import DataDir
@@ -25,6 +25,7 @@ from node.storage.files import is_locked
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys, is_encrypted
 from node.system import is_terminal
+from transport.base import Address
 
 
 @click.command()
@@ -37,6 +38,7 @@ from node.system import is_terminal
 @public_options
 @seats_per_address_option
 @internet_options
+@monitoring_options
 def app(
     data_dir: DataDir,
     *,
@@ -45,6 +47,8 @@ def app(
     internet: InternetOptions,
     proxied: PublicOptions,
     seats_per_address: int,
+    metrics: Address | None,
+    log_format: str,
 ) -> None:
     """Open the app in your browser. This is what plain `bitcraps` does.
 
@@ -53,9 +57,11 @@ def app(
     the app is already running, this command only opens it.
     """
     keys = ask_for_passphrase(data_dir)
+    start_stderr_log(as_json=log_format == "json")
     run = partial(
-        run_app, data_dir, keys, internet, public=proxied, seats_per_address=seats_per_address
-    )
+        run_app, data_dir, keys, internet, public=proxied, seats_per_address=seats_per_address,
+        metrics=metrics, json_log=log_format == "json",
+    )  # fmt: skip
     run_until_ended(partial(run, port=port or 0, opens_browser=not no_browser))
 
 

@@ -8,7 +8,9 @@ for usage errors.
 Every error is one line on standard error that names the offending value and the limit.
 """
 
+import logging
 from collections.abc import Iterator, Mapping, Sequence
+from contextlib import ExitStack
 from functools import partial
 from importlib import import_module
 
@@ -17,6 +19,8 @@ from typing_extensions import override
 
 from node import __version__
 from node.cli.broken_pipe import BrokenPipeGroup
+
+log = logging.getLogger(__name__)
 
 EXIT_INTERRUPTED = 130
 """Exit code that shells report for a program stopped by Ctrl-C: 128 + SIGINT."""
@@ -114,14 +118,14 @@ def commands() -> None:
     """
 
 
-def _run_app() -> object:
+def _run_app(stack: ExitStack) -> object:
     """Run the `app` command, for `bitcraps` without arguments, as started by a double-click.
 
     If the command fails, its error is also shown in a browser. It runs again if the player chooses
     another folder there.
     """
     try:
-        return commands.main(["app"], prog_name="bitcraps", standalone_mode=False)
+        return commands.main(["app"], prog_name="bitcraps", standalone_mode=False, obj=stack)
     except click.Abort:
         raise
     except Exception as error:
@@ -130,43 +134,56 @@ def _run_app() -> object:
 
         if not run_until_ended(partial(show_failure, error)):
             raise
-    return _run_app()
+    return _run_app(stack)
 
 
 def run_command(arguments: Sequence[str]) -> int:
-    """Run one command line and return its exit code."""
-    try:
-        if arguments:
-            code = commands.main(list(arguments), prog_name="bitcraps", standalone_mode=False)
-        else:
-            code = _run_app()
-    except click.exceptions.NoArgsIsHelpError as error:
-        click.echo(error.format_message(), err=True)
-        return error.exit_code
-    except (click.Abort, KeyboardInterrupt):
-        click.echo(err=True)
-        return EXIT_INTERRUPTED
-    except Exception as error:
-        if (code := _report(error, arguments)) is None:
-            raise
+    """Run one command line and return its exit code.
+
+    The click context's object is an `ExitStack`, which lasts until any error has been reported.
+    """
+    with ExitStack() as stack:
+        try:
+            if arguments:
+                code = commands.main(list(arguments), "bitcraps", standalone_mode=False, obj=stack)
+            else:
+                code = _run_app(stack)
+        except click.exceptions.NoArgsIsHelpError as error:
+            click.echo(error.format_message(), err=True)
+            return error.exit_code
+        except (click.Abort, KeyboardInterrupt):
+            click.echo(err=True)
+            return EXIT_INTERRUPTED
+        except Exception as error:
+            if (code := _report(error, arguments)) is None:
+                raise
     return code if isinstance(code, int) else 0
 
 
 def _report(error: Exception, arguments: Sequence[str]) -> int | None:
-    """Print an expected error in one line and return the exit code. Return None for a bug."""
+    """Report an error in one line and return the exit code, or None to print a bug's traceback."""
     from node import errors  # It loads the catalog, which `--help` does not need.
+    from node.recording.stderr_log import is_stderr_a_log
 
+    is_bug = False
     match error:
         case click.ClickException():
-            click.echo(f"bitcraps: {errors.printable_line(error.format_message())}", err=True)
+            text = errors.printable_line(error.format_message())
             context = error.ctx if isinstance(error, click.UsageError) else None
             command = context.command_path.split()[1:2] if context else ()
-            return EXIT_USAGE if _CHECKING_COMMANDS.intersection(command) else error.exit_code
+            code = EXIT_USAGE if _CHECKING_COMMANDS.intersection(command) else error.exit_code
         case errors.OperatorError():
-            click.echo(f"bitcraps: {errors.printable_line(error.terminal_text)}", err=True)
-            return 0 if isinstance(error, errors.RemovedError) else 1
+            text = errors.printable_line(error.terminal_text)
+            code = 0 if isinstance(error, errors.RemovedError) else 1
         case OSError() if errors.is_explained(error):
-            click.echo(f"bitcraps: {errors.describe_error(error)}", err=True)
-            return 2 if _CHECKING_COMMANDS.intersection(arguments[:1]) else 1
+            text = errors.describe_error(error)
+            code = 2 if _CHECKING_COMMANDS.intersection(arguments[:1]) else 1
         case _:
-            return None
+            text, code, is_bug = repr(error), 1, True
+    if is_stderr_a_log():
+        log.error("exit code=%d reason=%s", code, text, exc_info=is_bug and error)
+    elif is_bug:
+        return None
+    else:
+        click.echo(f"bitcraps: {text}", err=True)
+    return code

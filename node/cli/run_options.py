@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable
+from contextlib import ExitStack
 from functools import wraps
 from typing import TypeVar
 
@@ -18,7 +19,9 @@ from node.group.addresses import SEATS_PER_ADDRESS
 from node.group.desk import Approves
 from node.lifecycle.node import NodeOptions
 from node.network.public_url import PublicOptions
+from node.recording.stderr_log import logging_to_stderr
 from node.storage.internet import InternetOptions
+from transport.base import Address, parse_address
 
 R = TypeVar("R")
 _STRATEGY_NAMES = tuple(
@@ -106,6 +109,29 @@ no_vote_option = click.option(
 )
 
 
+def _parse_metrics_address(text: str) -> Address:
+    return parse_address(f"127.0.0.1:{text}" if text.isdigit() else text)
+
+
+def monitoring_options(command: Callable[..., R]) -> Callable[..., R]:
+    """Add `--metrics` and `--log-format` to a command."""
+    metrics = click.option(
+        "--metrics", type=_parse_metrics_address, metavar="ADDRESS",
+        help="Serve /health and Prometheus /metrics on HOST:PORT, or on a loopback PORT.",
+    )  # fmt: skip
+    log_format = click.option(
+        "--log-format", type=click.Choice(("text", "json")), default="text", show_default=True,
+        help="Format of `node.log`, and of standard error if that is not a terminal.",
+    )  # fmt: skip
+    return metrics(log_format(command))
+
+
+def start_stderr_log(*, as_json: bool) -> None:
+    """Apply `logging_to_stderr` until the command has ended and its error is reported."""
+    stack = click.get_current_context().ensure_object(ExitStack)
+    stack.enter_context(logging_to_stderr(as_json=as_json))
+
+
 def _check_bot(bot: str) -> str:
     """Check that `--bot` names a valid strategy file, or a built-in strategy of any game.
 
@@ -175,19 +201,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         help="Approve every request to join. A bot approves those who have an invite.",
     )
     @seats_per_address_option
-    @click.option(
-        "--metrics",
-        type=WholeNumber(0, 65_535),
-        metavar="PORT",
-        help="Serve Prometheus /metrics and /health on this loopback port.",
-    )
-    @click.option(
-        "--log-format",
-        type=click.Choice(("text", "json")),
-        default="text",
-        show_default=True,
-        help="Format of the node's log file, `node.log`.",
-    )
+    @monitoring_options
     @no_vote_option
     @bluetooth_option
     @guests_option
@@ -206,7 +220,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         internet: InternetOptions,
         proxied: PublicOptions,
         log_format: str,
-        metrics: int | None,
+        metrics: Address | None,
         **rest: object,
     ) -> R:
         approves = Approves.NOBODY if bot is None else Approves.INVITED
@@ -226,6 +240,9 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
             guests=guests or bool(proxied.url),
             metrics=metrics,
         )
+        # At a prompt, standard error carries the questions and answers.
+        if not options.is_interactive or click.get_current_context().command.name == "run":
+            start_stderr_log(as_json=options.node.json_log)
         return command(*args, options=options, **rest)
 
     return with_options

@@ -1,16 +1,24 @@
 """What a node tells its player, through whichever user interfaces are attached."""
 
+import logging
 from collections.abc import Hashable
 
 from node.errors import printable_line
 from node.runtime.events import EventDispatcher, Notice, WarningsChanged
 from node.texts import Text, Wording
 
+log = logging.getLogger(__name__)
+
 WARNINGS_MAX = 8
 """The most warnings from `Notices.warn` that are kept.
 
 The limit is needed because a remote host can cause a new warning with each lobby that it opens.
 """
+
+
+def log_warning(text: str) -> None:
+    """Log a warning that the player's screen shows."""
+    log.warning("warning text=%s", text)
 
 
 def _printable(text: Wording) -> Wording:
@@ -74,7 +82,8 @@ class Notices:
             return
         self._by_topic.pop(topic, None)
         if line:
-            self.tell(printable_line(str(line)))
+            log_warning(shown := printable_line(str(line)))
+            self._events.publish(Notice(shown, is_logged=True))
             self._by_topic[topic] = line
         self._events.publish(WarningsChanged())
 

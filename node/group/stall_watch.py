@@ -121,6 +121,11 @@ class StallWatch:
         return any(peer.channel for peer in self._runtime.mesh.other_peers) and self.is_live
 
     @property
+    def stalled_seconds(self) -> float:
+        """How long the table had been held up at the last sample."""
+        return max(0, self._sampled_at - self._stalled_since)
+
+    @property
     def is_stalled_for_long(self) -> bool:
         """True if the table has been held up for `STALL_SECONDS`."""
         return trio.current_time() - self._stalled_since >= STALL_SECONDS

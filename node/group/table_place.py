@@ -612,6 +612,11 @@ class TablePlace(Place):
         return self._stall.is_live
 
     @property
+    def stalled_seconds(self) -> float:
+        """See `StallWatch.stalled_seconds`."""
+        return self._stall.stalled_seconds
+
+    @property
     def _hears_member(self) -> bool:
         return any(peer.is_member and peer.presence for peer in self.group.peers)
 

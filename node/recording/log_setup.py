@@ -19,6 +19,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from functools import cached_property
 from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
@@ -27,7 +28,7 @@ from typing_extensions import override
 
 from node.errors import OperatorError, trying_to, unwrap_operator_error
 from node.storage.config import APP_LOG_FILE
-from node.storage.files import make_directory, require_regular
+from node.storage.files import make_directory, require_regular, write_file
 
 log = logging.getLogger(__name__)
 
@@ -47,11 +48,16 @@ STATE_CHANGES_MAX = 5
 Logging only the first change would mislead, because a reader assumes that the last line shows the
 current state.
 """
+MILESTONE_PREFIXES = (
+    "start ", "stop ", "match ", "game started", "game ended", "healthy", "unhealthy", "notice ",
+)  # fmt: skip
+"""Prefixes of messages that are never collapsed, because a reader needs each of them."""
 GROUPS_MAX = 256
 """The most groups of similar messages that are tracked separately to suppress repeats.
 
 Beyond this limit, new messages are grouped only by their logger and format string.
 """
+_STDERR_DESCRIPTOR = 2
 _VARIABLE_PARTS = re.compile(
     r"\[[^]\[]*\]:\d+|(?<!\d)\d+(\.\d+){3}:\d+|\b(?=[a-f]*\d)[0-9a-f]{3,}\b"
 )
@@ -64,6 +70,8 @@ Short numbers, such as a peer's slot, do not match.
 _FIELD = re.compile(r" (\w+)=%[-+.0-9]*([sdfr])(?= |$)", re.ASCII)
 """Matches a field in a log format string, such as ` peer=%d`."""
 _BARE_VALUE = re.compile(r'[^\s"=\\]+')
+_PAIR = re.compile(r'(\w+)=("(?:[^"\\]|\\.)*"|[^\s"=]+)')
+"""Matches a name and its value in a line of logfmt."""
 
 
 def _fields_of(record: logging.LogRecord) -> dict[str, object]:
@@ -101,22 +109,32 @@ def _quote(text: str) -> str:
     return text if text.isprintable() and _BARE_VALUE.fullmatch(text) else _to_json(text)
 
 
-class _TextFormatter(logging.Formatter):
-    """Formats each record as one line of logfmt, whose quoted values are JSON strings."""
+def _format_line(fields: dict[str, object], *, as_json: bool) -> str:
+    """Return one JSON object, or one line of logfmt, whose quoted values are JSON strings."""
+    if as_json:
+        return _to_json(fields)
+    return " ".join(f"{name}={_quote(str(value))}" for name, value in fields.items())
+
+
+def parse_line(line: str) -> dict[str, object]:
+    """Return the fields of a log line in either format. Any other text becomes the `event`."""
+    with suppress(ValueError):
+        if line.startswith("{"):
+            return dict(json.loads(line))
+        pairs = _PAIR.findall(line)
+        if " ".join(map("=".join, pairs)) == line:
+            return {name: json.loads(text) if text[0] == '"' else text for name, text in pairs}
+    return {"event": line}
+
+
+class _Formatter(logging.Formatter):
+    def __init__(self, *, as_json: bool) -> None:
+        super().__init__()
+        self._as_json = as_json
 
     @override
     def format(self, record: logging.LogRecord) -> str:
-        return " ".join(
-            f"{name}={_quote(str(value))}" for name, value in _fields_of(record).items()
-        )
-
-
-class _JsonFormatter(logging.Formatter):
-    """Formats each record as one JSON object."""
-
-    @override
-    def format(self, record: logging.LogRecord) -> str:
-        return _to_json(_fields_of(record))
+        return _format_line(_fields_of(record), as_json=self._as_json)
 
 
 @dataclass(slots=True)
@@ -139,22 +157,37 @@ def _drop_torn_line(path: Path) -> None:
                 file.truncate(start + len(lines) + 1)
 
 
-class _LogFile(RotatingFileHandler):
-    """Rotating log file that collapses repeated messages, so that peers cannot flood it.
+def _convert(path: Path, *, as_json: bool) -> None:
+    """Rewrite a log file that is in the other format, so that it does not mix the two."""
+    if not path.is_file():
+        return
+    with path.open("rb") as file:
+        start = file.read(1)
+    if start and (start == b"{") != as_json:
+        lines = path.read_text("utf-8", errors="replace").splitlines()
+        text = "".join(f"{_format_line(parse_line(line), as_json=as_json)}\n" for line in lines)
+        write_file(path, text.encode(), replace=True)
 
-    Write errors are ignored. If the disk fails, the journal stops the node.
+
+class CollapsingHandler(logging.Handler):
+    """Collapses repeated messages, so that peers cannot flood a log.
+
+    The handler that writes must follow this class in the list of base classes.
     """
 
-    def __init__(self, path: Path) -> None:
-        """Open the log file at `path` for appending."""
-        super().__init__(path, maxBytes=LOG_BYTES_MAX, backupCount=LOG_FILES_KEPT, encoding="utf-8")
-        self._groups: dict[tuple[str, str], _MessageGroup] = {}  # least recently written first
+    @cached_property
+    def _groups(self) -> dict[tuple[str, str], _MessageGroup]:
+        """The groups of similar messages, least recently written first."""
+        return {}
 
     @override
     def emit(self, record: logging.LogRecord) -> None:
         """Write a record, or only count it if a similar one was written recently."""
         now, text = time.monotonic(), record.getMessage()
         self._write_repeats(now, now - REPEAT_SECONDS)
+        if text.startswith(MILESTONE_PREFIXES):
+            super().emit(record)
+            return
         key = record.name, _VARIABLE_PARTS.sub("", text)
         if key not in self._groups and len(self._groups) >= GROUPS_MAX:
             key = record.name, record.msg
@@ -186,6 +219,21 @@ class _LogFile(RotatingFileHandler):
                 self._groups[key] = _MessageGroup(now, last)
 
     @override
+    def close(self) -> None:
+        """Write the counts of all suppressed repeats, and close the handler."""
+        with suppress(OSError):
+            self._write_repeats(math.inf, math.inf)
+            super().close()
+
+
+class _LogFile(CollapsingHandler, RotatingFileHandler):
+    """Rotating log file. It ignores write errors, because the journal then stops the node."""
+
+    def __init__(self, path: Path) -> None:
+        """Open the log file at `path` for appending."""
+        RotatingFileHandler.__init__(self, path, "a", LOG_BYTES_MAX, LOG_FILES_KEPT, "utf-8")
+
+    @override
     def _open(self) -> TextIOWrapper:
         path = Path(self.baseFilename)
         with suppress(OSError):
@@ -206,12 +254,6 @@ class _LogFile(RotatingFileHandler):
         if not isinstance(sys.exc_info()[1], OSError):
             super().handleError(record)
 
-    @override
-    def close(self) -> None:
-        with suppress(OSError):
-            self._write_repeats(math.inf, math.inf)
-            super().close()
-
 
 @contextmanager
 def logging_to(
@@ -219,20 +261,39 @@ def logging_to(
 ) -> Iterator[None]:
     """Send log records at `level` and above to the file `name` for the duration of a `with` block.
 
-    With `as_json`, each line is a JSON object, for log collectors.
+    With `as_json`, each line is a JSON object, for log collectors. Existing lines in the other
+    format are converted.
 
     Raises:
         OperatorError: The log file cannot be opened for writing.
     """
     path = data_dir / name
+    if _is_standard_error(path):  # Each line would be written twice.
+        yield
+        return
     with trying_to(f"write {path}"):
+        _convert(path, as_json=as_json)
         handler = _LogFile(path)
-    handler.setFormatter(_JsonFormatter() if as_json else _TextFormatter())
+    with handling(handler, level, as_json=as_json):
+        yield
+
+
+def _is_standard_error(path: Path) -> bool:
+    try:
+        return os.path.samestat(path.stat(), os.fstat(_STDERR_DESCRIPTOR))
+    except OSError:
+        return False
+
+
+@contextmanager
+def handling(handler: logging.Handler, level: int, *, as_json: bool) -> Iterator[None]:
+    """Pass all records at `level` and above to `handler` during a `with` block, then close it."""
+    handler.setFormatter(_Formatter(as_json=as_json))
     handler.setLevel(level)
     root = logging.getLogger()
     previous_level = root.level
     root.addHandler(handler)
-    root.setLevel(level)
+    root.setLevel(min(level, previous_level))
     try:
         yield
     finally:

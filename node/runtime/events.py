@@ -95,6 +95,7 @@ class Notice(msgspec.Struct, frozen=True):
     """Event: a message to show to the player. A warning is also kept in `Notices.warnings`."""
 
     text: str
+    is_logged: bool = False
 
 
 class WarningsChanged(msgspec.Struct, frozen=True):

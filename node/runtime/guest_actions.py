@@ -62,6 +62,9 @@ class GuestActions:
         self.queued: list[bytes] = []
         """The signed actions that `take` will return."""
 
+    def __len__(self) -> int:
+        return len(self._pending)
+
     async def forward(self, action: Action, final_seq: int) -> Outcome:
         """Forward a verified action and wait until it is finalized.
 

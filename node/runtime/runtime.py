@@ -368,6 +368,11 @@ class ProtocolRuntime:
         self.mesh.update(contacts)
 
     @property
+    def guest_actions_pending(self) -> int:
+        """The number of actions that this node has forwarded for phones, and that are not final."""
+        return len(self._guest_actions)
+
+    @property
     def progress(self) -> tuple[int, int]:
         """The height of the last finalized block, and the number of rolls this node has settled."""
         return self.replica.final.height, self.counters.counts.rolls

@@ -1,4 +1,4 @@
-"""Status lines in `node.log`: node start, progress, stalls, clock jumps and low disk space.
+"""Status lines in `node.log`: starts, matches, progress, stalls, clock jumps and disk space.
 
 Normal play produces at most one line per minute. The details are in the node's recording.
 Stalls are measured by the recorder's `RunObserver`, so that `bitcraps log` gives the same lengths.
@@ -19,6 +19,7 @@ from node.recording.ring_buffer import newest_entry
 from node.recording.run_summary import Stall
 from node.runtime.reporting import diagnose_table
 from node.runtime.runtime import ProtocolRuntime
+from node.storage.table_file import params_of
 from node.views.diagnosis import Cause, Diagnosis
 from transport.wakeup import wait_for_tick
 
@@ -108,9 +109,22 @@ async def run_status_log(
 ) -> None:
     """Sample the node's status every 2 s and log notable changes, until cancelled."""
     status_log = StatusLog(_take_sample(runtime, diagnose(), tape, data_dir))
+    has_ended = runtime.replica.final.membership.has_ended
     while True:
-        await wait_for_tick(POLL_SECONDS)
+        try:
+            await wait_for_tick(POLL_SECONDS)
+        finally:  # The next table may open before the next sample.
+            if runtime.replica.final.membership.has_ended and not has_ended:
+                has_ended = True
+                _log_game(runtime, "ended")
         status_log.update(_take_sample(runtime, diagnose(), tape, data_dir))
+
+
+def _log_game(runtime: ProtocolRuntime, change: str) -> None:
+    kind = "match" if params_of(runtime.table).hands else "game"
+    message = f"{kind} {change} table=%s members=%d rolls=%d"
+    members = len(runtime.replica.final.membership.members)
+    log.info(message, runtime.table.chain_id.hex(), members, runtime.progress[1])
 
 
 def _take_sample(
@@ -158,3 +172,5 @@ def log_start(runtime: ProtocolRuntime, data_dir: Path) -> None:
         runtime.progress[0],
         last_stop,
     )
+    if newest is None and not (runtime.progress[1] or runtime.table.descriptor.continues):
+        _log_game(runtime, "started")

@@ -30,20 +30,25 @@ IDLE_SECONDS = 60
 """A table without input for this long records no packets, which would displace its last game."""
 TALLY_SECONDS = 30
 """The shortest time between two reports of a `Tally`."""
-TALLY_KEYS_MAX = 16
+TALLY_KEYS_MAX, TOTAL_KEYS_MAX = 16, 64
 
 
 class Tally:
-    """Counts events that a stranger can cause at any rate, and reports them at a bounded rate."""
+    """Counts events that a stranger can cause at any rate, and reports them at a bounded rate.
+
+    Attributes:
+        totals: All events so far. Those beyond `TOTAL_KEYS_MAX` keys have the key "".
+    """
 
     def __init__(self) -> None:
         """Start with no events. The first is reported without delay."""
-        self._counts = Counter[str]()
+        self._counts, self.totals = Counter[str](), Counter[str]()
         self._due_at = -math.inf
 
     def add(self, key: str) -> None:
         """Count an event. Beyond `TALLY_KEYS_MAX` keys in one report, it gets the key ""."""
         self._counts[key if key in self._counts or len(self._counts) < TALLY_KEYS_MAX else ""] += 1
+        self.totals[key if key in self.totals or len(self.totals) < TOTAL_KEYS_MAX else ""] += 1
 
     def report(self, write: Callable[[str, int], None], *, is_last: bool = False) -> None:
         """Pass each key and its count since the last report to `write`, if a report is due."""

@@ -5,7 +5,7 @@ import os
 import shutil
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TypeAlias
 
@@ -16,6 +16,7 @@ from node.control.commands import LINE_CHARS_MAX
 from node.control.control import NodeAccess
 from node.errors import NoTableError, OperatorError
 from node.qr import NARROW_BORDER, qr_text
+from node.recording.stderr_log import is_stderr_a_log
 from node.system import is_terminal
 from node.terminal.completion import Complete
 from node.terminal.execute import Answer
@@ -131,11 +132,20 @@ def tell(text: str) -> None:
         click.echo(isolate_names(text), err=True)
 
 
+def tell_secret(text: str) -> None:
+    """Like `tell`, but use standard output if standard error is a log."""
+    if is_stderr_a_log():
+        with suppress(OSError):  # A script may have read only the invite.
+            click.echo(text)
+    else:
+        tell(text)
+
+
 def print_invite(invite: str, *, qr: bool) -> None:
-    """Print the invite to standard output and, if `qr` is set, a QR code to standard error."""
-    if qr:
-        click.echo(qr_text(invite), nl=False, err=True)
+    """Print the invite to standard output and, if `qr` is set, show it as a QR code."""
     click.echo(invite)
+    if qr:
+        tell_secret(qr_text(invite).removesuffix("\n"))
 
 
 def print_answer(answer: Answer) -> None:
@@ -147,14 +157,14 @@ def print_answer(answer: Answer) -> None:
 
 
 def print_guest_link(link: str) -> None:
-    """Print the URL at which guests join from a phone, and its QR code.
+    """Print the URL at which guests join from a phone and, except beside a log, its QR code.
 
     The QR code has fixed colors, so that it can be scanned on both light and dark terminals.
     """
-    code = qr_text(link, border=NARROW_BORDER)
+    code = "" if is_stderr_a_log() else qr_text(link, border=NARROW_BORDER)
     lines = [click.style(line, fg="bright_white", bg="black") for line in code.splitlines()]
     place = "anywhere" if "#node=" in link or link.startswith("https:") else "on your Wi-Fi"
-    tell("\n".join((f"Guests {place} can join from a phone: {link}", *lines)))
+    tell_secret("\n".join((f"Guests {place} can join from a phone: {link}", *lines)))
 
 
 def _columns() -> int:

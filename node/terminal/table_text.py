@@ -123,7 +123,12 @@ def member_notices(view: TableView) -> list[str]:
     ):  # fmt: skip
         if names:
             texts.append(f"{some_names(names)} {predicates[len(names) > 1]}.")
-    texts += [
+    return [*texts, *member_warnings(view), *table_notices(view)]
+
+
+def member_warnings(view: TableView) -> list[str]:
+    """Return the notices about members that cheat or are lost, and about those who wait to join."""
+    texts = [
         f"{conviction_text(player.name, player.offence, votes=player.votes)}."
         for player in view.players
         if player.cheated
@@ -134,7 +139,7 @@ def member_notices(view: TableView) -> list[str]:
         if (player.votes or player.wants_vote) and player.inactive
     ]
     texts += [join_request_text(request, view.buy_in) for request in view.join_requests]
-    return [*texts, *seat_questions(view), *table_notices(view)]
+    return [*texts, *seat_questions(view)]
 
 
 def _no_seat_text(view: TableView) -> str:

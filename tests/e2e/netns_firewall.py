@@ -53,7 +53,7 @@ class Laptop(App):
             return subprocess.Popen(
                 [*self.prefix, *script, "app", "--port", str(page.getsockname()[1]), *options],
                 pass_fds=[page.fileno()], stdin=subprocess.DEVNULL, stderr=subprocess.PIPE,
-                encoding="utf-8",
+                stdout=subprocess.PIPE, encoding="utf-8",
             )  # fmt: skip
 
     def set_firewall(self, rules: str) -> None:

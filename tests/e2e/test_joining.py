@@ -17,6 +17,7 @@ from node.storage.table_file import load_table
 from tests.node.node_processes import NodeProcesses, linked, nodes
 from tests.node.processes import (
     TIMEOUT_SECONDS,
+    messages,
     wait_until,
 )
 from tests.node.storage.directories import files_with_plaintext, secrets_of
@@ -155,7 +156,7 @@ def join_error(nodes: NodeProcesses, name: str, invite: str) -> str:
     process = nodes.start(name, "join", invite)
     assert process.wait(TIMEOUT_SECONDS) == 1  # it exits by itself; stdin is still open
     assert process.stderr is not None
-    return process.stderr.read().splitlines()[-1]
+    return messages(process.stderr.read()).splitlines()[-1]
 
 
 def test_failed_join_reports_a_duplicate_name_an_offline_inviter_or_a_reset_invite(

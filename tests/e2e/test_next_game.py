@@ -58,8 +58,8 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     standby = () if IS_WINDOWS else ("--standby",)
     anna = nodes.start("anna", "run", *standby, "--page", "--metrics", "0", *guests)
     nodes.start("ben", "run", "--bot", "pass", "--rolls", "0")
-    links = [read_until(anna.stderr, r"http://127\S+")[0] for _ in range(2)]
-    (page, token), (metrics,) = sorted((link.split("/#") for link in links), key=len, reverse=True)
+    metrics = read_until(anna.stderr, r"http://127\S+/metrics")[0]
+    page, token = read_until(anna.stdout, r"http://127\S+")[0].split("/#")
     data_dir = DataDir(nodes.data_dir("anna"))
     old = nodes.wait_for("anna", lambda view: not view.quorum_shortfall)
     assert as_clause(GAME_IS_LIVE) in nodes.type("anna", "continue", code=1)

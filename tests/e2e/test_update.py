@@ -33,7 +33,7 @@ from tests.e2e.freeze import (
 )
 from tests.e2e.rooms import LAPTOP, Player, Room, join_from_phone, on_loopback, room
 from tests.english import english
-from tests.node.processes import ROOT, read_files, run_checked, usage_error, wait_until
+from tests.node.processes import ROOT, messages, read_files, run_checked, usage_error, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, State, roll_once, running_app
 from tests.node.web.playing import place_first_bet
 from tests.ports import free_ports
@@ -69,7 +69,8 @@ def start_newer(newer: Path, *arguments: str | Path) -> subprocess.Popen[str]:
 
 
 def run_newer(newer: Path, *arguments: str | Path) -> tuple[str, str]:
-    return start_newer(newer, *arguments).communicate(timeout=TIMEOUT_SECONDS)
+    output, errors = start_newer(newer, *arguments).communicate(timeout=TIMEOUT_SECONDS)
+    return output, messages(errors)
 
 
 class NewerApp(App):
@@ -124,7 +125,7 @@ def test_two_versions_never_share_a_directory(newer: Path, tmp_path: Path) -> No
     with running_app(tmp_path / "Anna") as old:
         data = "--data", old.data_dir
         assert "another version of BitCraps is running" in run_newer(newer, "status", *data)[1]
-        assert old.link in run_newer(newer, "app", "--no-browser", *data)[1]
+        assert old.link in run_newer(newer, "app", "--no-browser", *data)[0]
         old.wait_for(lambda state: str(OTHER_VERSION) in english(state["warnings"]))
     with NewerApp(newer, old.data_dir) as new:
         new.open_lobby()

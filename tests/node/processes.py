@@ -15,6 +15,7 @@ from typing_extensions import override
 from node.control.control_socket import open_control
 from node.control.requests import CloseTable
 from node.errors import OperatorError
+from node.recording.log_setup import parse_line
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.system import IS_WINDOWS
@@ -87,11 +88,27 @@ def run(
     return run_module(["node", *args], stdin_text=stdin_text, cwd=cwd, variables=env)
 
 
+def messages(errors: str) -> str:
+    """Return what a terminal would have shown in place of a standard error that may be a log."""
+    shown = ""
+    for line in errors.splitlines(keepends=True):
+        match parse_line(line.rstrip("\n")):
+            case {"event": "notice" | "warning", "text": text}:
+                shown += f"{text}\n"
+            case {"event": "exit", "reason": reason} as fields:
+                shown += f"{fields.get('error') or f'bitcraps: {reason}'}\n"
+            case {"level": _, "logger": _}:
+                pass
+            case _:
+                shown += line
+    return shown
+
+
 def run_checked(*args: object, code: int = 0, **options: Any) -> tuple[str, str]:
-    """Run a command, assert that it exits with `code`, and return (stdout, stderr)."""
+    """Run a command, assert that it exits with `code`, and return (stdout, `messages`)."""
     result = run(*args, **options)
     assert result.returncode == code, result.stderr
-    return result.stdout, result.stderr
+    return result.stdout, messages(result.stderr)
 
 
 def usage_error(*args: object, **env: object) -> str:

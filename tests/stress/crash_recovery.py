@@ -96,7 +96,9 @@ The test checks that the store recovers from a crash after each write of that co
 FLIPS = 600
 BIT_FLIP_BLOCKS = 20
 """Minimum chain length for the bit-flip test. It is short, because each flip rereads all blocks."""
-DISK_ERROR = re.compile(r"bitcraps: (the disk |disk error on |cannot )")
+DISK_ERROR = re.compile(
+    r'(bitcraps: |.* event=exit code=1 reason=")(the disk |disk error on |cannot )'
+)
 """Matches the error message with which a node exits after a disk failure."""
 
 

@@ -268,7 +268,7 @@ class ProcessTierRun(TableRun):
         """Raise `InvariantViolationError` if a node's process exited unexpectedly."""
         process = node.process.process
         if node.should_run and process is not None and process.poll() is not None:
-            message = node.process.log_tail().rpartition("bitcraps: ")[2][-ERROR_CHARS_MAX:]
+            message = node.process.log_tail().rpartition("event=exit ")[2][-ERROR_CHARS_MAX:]
             raise InvariantViolationError(
                 f"exited: {node.name} exited unexpectedly with code {process.returncode}: {message}"
             )

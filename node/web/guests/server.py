@@ -191,6 +191,11 @@ class GuestServer(BaseServer):
         finally:
             self._close()
 
+    @property
+    def is_listening(self) -> bool:
+        """True while the server's port is open."""
+        return bool(self._listeners)
+
     def _close(self) -> None:
         for listener in self._listeners:
             listener.socket.close()

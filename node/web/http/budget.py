@@ -396,6 +396,7 @@ class Budget(trio.abc.Instrument):
         bytes_max: The limit on the memory of all tickets. It may be changed.
         is_crowded: Whether the clients are a large crowd. The server's live sessions set it.
         pools: The tickets' memory, by part and by whether the tickets are lasting.
+        spent_seconds: The time that all clients together have been charged so far.
     """
 
     def __init__(self, bytes_max: int, cpu_clock: Callable[[], float] | None = None) -> None:
@@ -417,7 +418,7 @@ class Budget(trio.abc.Instrument):
         self._tickets: dict[Task, Ticket] = {}
         self._batch = trio.lowlevel.ParkingLot()
         self._is_batch_open = False
-        self._spent_until = -math.inf
+        self.spent_seconds, self._spent_until = 0.0, -math.inf
         self._slice_left = 0.0
         self._screened, self._round_ends = 0, -math.inf
         self._connections, self._quota_used = Counter[str](), Counter[bool]()
@@ -611,5 +612,6 @@ class Budget(trio.abc.Instrument):
         self._spend(seconds)
 
     def _spend(self, seconds: float) -> None:
+        self.spent_seconds += seconds
         since = max(self._spent_until, trio.current_time() - BURST_SECONDS)
         self._spent_until = since + seconds / TIME_SHARE

@@ -44,7 +44,7 @@ CONNECTION_BYTES = 16 << 10
 COPIES = 3
 """The memory of a request, or of a response that is not sent yet, as a multiple of its size."""
 LOOPBACK_BYTES_MAX = 256 * CONNECTION_BYTES
-"""The memory for the connections of a server on loopback."""
+"""The memory for the connections of a server that is not for phones."""
 REQUEST_TIMEOUT_SECONDS = 30
 """Time allowed from a request's first byte to its last. It outlasts a brief stall of the node."""
 IDLE_TIMEOUT_SECONDS = 60
@@ -258,7 +258,7 @@ class HttpServer:
                 log.exception("web request failed")
 
 
-async def serve_on_loopback(handler: Handler, listener: trio.SocketListener) -> None:
+async def serve_apart(handler: Handler, listener: trio.SocketListener) -> None:
     """Serve until cancelled, with a budget of which phones can use nothing. See `HttpServer`."""
     budget = Budget(LOOPBACK_BYTES_MAX)
     async with trio.open_nursery() as nursery:

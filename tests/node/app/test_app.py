@@ -167,7 +167,7 @@ def test_plain_bitcraps_shows_the_app_that_is_already_running(idle_app: App) -> 
         env={**os.environ, "BITCRAPS_HOME": str(idle_app.data_dir), "SSH_CONNECTION": "no browser"},
         capture_output=True, text=True, check=True, timeout=TIMEOUT_SECONDS,
     )  # fmt: skip
-    assert idle_app.link in second.stderr.split()
+    assert idle_app.link in second.stdout.split()
     assert str(OTHER_VERSION) not in english(idle_app.call("app")["warnings"])
 
 

@@ -12,7 +12,7 @@ from typing_extensions import override
 from node import system
 from node.storage.config import APP_LOG_FILE, DataDir
 from node.storage.folder import REDIRECT_FILE, choose_spare, find_folder, find_spare
-from tests.node.processes import command, run_checked, usage_error
+from tests.node.processes import command, messages, run_checked, usage_error
 from tests.node.web.apps import (
     TIMEOUT_SECONDS,
     UNTIMED_RULES,
@@ -42,7 +42,7 @@ def errors_of(arguments: list[str]) -> str:
         arguments, capture_output=True, text=True, check=False, timeout=TIMEOUT_SECONDS
     )
     assert result.returncode
-    return result.stderr
+    return messages(result.stderr)
 
 
 def after(script: str) -> Callable[[Path], list[str]]:
@@ -68,7 +68,11 @@ class WrappedApp(App):
     def spawn(self, *options: str) -> subprocess.Popen[str]:
         arguments = [*self._prefix, *command("app", *options)]
         return subprocess.Popen(
-            arguments, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
+            arguments,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.PIPE,
+            text=True,
         )
 
 
@@ -176,7 +180,7 @@ def test_disk_without_unix_sockets_uses_a_loopback_port(tmp_path: Path) -> None:
         calls = log.read_text().partition("control.sock")[0].count("bind(")
     with WrappedApp(tmp_path, *failing_once("bind", "EOPNOTSUPP", calls)) as app:
         assert (tmp_path / "control.sock").is_file()
-        assert app.link in run_checked("app", "--no-browser", "--data", tmp_path)[1]
+        assert app.link in run_checked("app", "--no-browser", "--data", tmp_path)[0]
 
 
 @pytest.mark.needs("bindfs")

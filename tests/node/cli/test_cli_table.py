@@ -31,6 +31,7 @@ from tests.node.processes import (
     Process,
     command,
     is_node_running,
+    messages,
     new_data_dir,
     read_files,
     run_checked,
@@ -207,9 +208,9 @@ def test_disk_write_failure_stops_the_node_with_an_error_and_loses_nothing(
     processes.append(host)
     _, errors = host.communicate(timeout=TIMEOUT_SECONDS)
     assert host.returncode == 1
-    *_, line = errors.splitlines()
+    *_, line = messages(errors).splitlines()
     assert re.match(r"bitcraps: (disk error on|the disk is full)", line), errors
-    assert "Traceback" not in errors
+    assert "Traceback" not in messages(errors)
     height = json.loads(run_checked("status", "--data", data_dirs[0], "--json")[0])["height"]
     assert height > 0
     run_checked("verify", "--data", data_dirs[0])
@@ -246,7 +247,7 @@ def test_join_reads_the_invite_from_stdin_and_needs_none_to_rejoin(
     wait_until(lambda: is_node_running(ben))
     trio.run(stop_node, ben)
     _, errors = rejoined.communicate(timeout=TIMEOUT_SECONDS)
-    assert (rejoined.returncode, errors) == (0, "friday: at the table\n"), (
+    assert (rejoined.returncode, messages(errors)) == (0, "friday: at the table\n"), (
         "the bot must stop with its node"
     )
 

@@ -44,6 +44,7 @@ from tests.node.processes import (
     TIMEOUT_SECONDS,
     Process,
     is_node_running,
+    messages,
     new_data_dir,
     read_files,
     run_checked,
@@ -264,7 +265,7 @@ def test_host_and_the_form_open_the_same_table(
 def stop(process: Process) -> str:
     """Stop a command, and return what it wrote to standard error."""
     process.terminate()
-    return process.communicate(timeout=TIMEOUT_SECONDS)[1]
+    return messages(process.communicate(timeout=TIMEOUT_SECONDS)[1])
 
 
 @pytest.mark.process

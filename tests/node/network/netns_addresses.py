@@ -199,7 +199,7 @@ def check_play(friend: int, root: Path) -> None:
         with as_friend(friend):
             ben = start("join", invite, *options, root / "ben")
         with ben:
-            old, bens = (read_until(node.stderr, link_pattern) for node in (anna, ben))
+            old, bens = (read_until(node.stdout, link_pattern) for node in (anna, ben))
             assert (old, bens) == ("[fd00::20]:7777", "[fd00::9]:7777")
             wait_for_guest_servers(old, old, bens)
             wait_for_guest_servers(bens, old, bens)
@@ -207,7 +207,7 @@ def check_play(friend: int, root: Path) -> None:
                 assert "connect-src http://*:7777" in response.headers["Content-Security-Policy"]
 
             ip("addr del fd00::20/64 dev wlan0", "addr add fd00::21/64 dev wlan0")
-            new = read_until(anna.stderr, link_pattern)
+            new = read_until(anna.stdout, link_pattern)
             assert new == "[fd00::21]:7777"
             wait_for_guest_servers(bens, new, bens)
             with get(new, "table") as response:
@@ -243,7 +243,7 @@ def check_guest_reach(friend: int, root: Path) -> None:
 
     options = ("--seats", "1", "--guests", "--exit-on-eof", "--data", root)
     with start("host", "--name", "friday", *options) as anna:
-        read_until(anna.stderr, r"phone: (\S+)")
+        read_until(anna.stdout, r"phone: (\S+)")
         answered = tuple(filter(is_answered, nearby + remote))
         assert anna.stdin is not None
         anna.stdin.close()

@@ -187,6 +187,15 @@ def test_each_link_state_change_is_logged_up_to_a_limit(tmp_path: Path) -> None:
     ] * STATE_CHANGES_MAX
 
 
+def test_change_of_format_converts_the_log_and_loses_nothing(tmp_path: Path) -> None:
+    for run, as_json in enumerate((False, True, False)):
+        with logging_to(tmp_path, as_json=as_json):
+            logging.getLogger("node.x").info("start name=%s", f'"run"\n{run}')
+        lines = (tmp_path / LOG_FILE).read_text().splitlines()
+        names = [(json.loads if as_json else parse_logfmt)(line)["name"] for line in lines]
+        assert names == [f'"run"\n{each}' for each in range(run + 1)]
+
+
 def test_json_log_has_a_field_for_each_key_value_pair(tmp_path: Path) -> None:
     logger = logging.getLogger("node.x")
     with logging_to(tmp_path, as_json=True):

@@ -44,18 +44,19 @@ class App:
         """Start the process, or start it again after `kill`."""
         self.process = self.spawn("--no-browser", "--data", str(self.data_dir), *self._options)
         output = ""
-        for line in self.process.stderr or ():
+        for line in self.process.stdout or ():
             output += line
             if match := re.search(r"http://\S+", line):
                 self.link = match[0]
                 return
-        raise AssertionError(output)
+        raise AssertionError(output + self.process.communicate()[1])
 
     def spawn(self, *options: str) -> subprocess.Popen[str]:
-        """Start `bitcraps app` with a pipe as its standard error."""
+        """Start `bitcraps app` with pipes as its standard output and error."""
         return QuickPopen(
             [sys.executable, "-m", "node", "app", *options],
             stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             encoding="utf-8",
         )

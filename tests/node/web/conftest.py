@@ -70,20 +70,20 @@ def store_table(
 
 
 def start_node(*args: object) -> subprocess.Popen[str]:
-    """Start a command whose standard input stays open, and whose standard error can be read."""
+    """Start a command whose standard input stays open, and whose `stdout` has all output."""
     return QuickPopen(
         [*BITCRAPS, *map(str, args)],
         cwd=ROOT,
         stdin=subprocess.PIPE,
-        stdout=subprocess.DEVNULL,
-        stderr=subprocess.PIPE,
+        stdout=subprocess.PIPE,
+        stderr=subprocess.STDOUT,
         encoding="utf-8",
     )
 
 
 def read_page_url(node: subprocess.Popen[str]) -> str:
     """Return the URL of the owner's page of a node that was started with `--page`."""
-    matches = (re.search(r"http://\S+", line) for line in node.stderr or ())
+    matches = (re.search(r"http://\S+/#(?!invite=)\S+", line) for line in node.stdout or ())
     address = next(match[0] for match in matches if match)
     wait_for_table(address)
     return address
@@ -184,7 +184,7 @@ def start_guest_server(address: str) -> str:
 def read_guest_url(node: subprocess.Popen[str]) -> str:
     """Return the URL of a node's guest server, once the node has said that it runs one."""
     pattern = r"(?:phone: http://|serves phones at )(\S+:\d+)(?:/#invite=(\S+))?"
-    matches = (re.search(pattern, line) for line in node.stderr or ())
+    matches = (re.search(pattern, line) for line in node.stdout or ())
     address, invite = next(match.groups("") for match in matches if match)
     GUEST_INVITES[guest_url := f"http://{address}/"] = invite
     wait_for_table(guest_url)

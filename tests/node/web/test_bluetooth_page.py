@@ -52,7 +52,8 @@ class OfflineApp(App):
             return subprocess.Popen(
                 ["unshare", "-rn", *script, "app", "--port", str(page.getsockname()[1]), *options],
                 cwd=ROOT, env=self._environment, pass_fds=[page.fileno()],
-                stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, encoding="utf-8",
+                stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                encoding="utf-8",
             )  # fmt: skip
 
 

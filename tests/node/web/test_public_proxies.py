@@ -19,7 +19,7 @@ from node.web.static_files import first_visit_paths
 from tests.fork_server import run_module
 from tests.harness.proxies import caddy_proxy, nginx_proxy
 from tests.harness.servers import Authority, Server
-from tests.node.processes import wait_until
+from tests.node.processes import messages, wait_until
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player
 from tests.node.web.conftest import PHONE, Visit, start_node
@@ -294,9 +294,9 @@ def test_host_and_doctor_print_the_link_and_the_check(authority: Authority, tmp_
     with nginx_proxy(authority, free_address(), guest_port(data_dir)) as proxy:
         node = start_node("host", "--data", data_dir, "--seats", 1, "--public-url", proxy.url)
         try:
-            lines = (line for line in node.stderr or () if proxy.url in line)
+            lines = (line for line in node.stdout or () if proxy.url in line)
             assert next(lines).startswith(f"Guests anywhere can join from a phone: {proxy.url}/#")
-            assert next(lines) == (works := f"The address {proxy.url} works.\n")
+            assert messages(next(lines)) == (works := f"The address {proxy.url} works.\n")
             assert works in run_module(["node", "doctor", "--data", data_dir]).stdout
         finally:
             node.terminate()
