@@ -304,6 +304,15 @@ def raise_open_files_limit(wanted: int) -> int:
     return wanted
 
 
+class LogStream(io.TextIOBase):
+    """The base of a stream that replaces standard error, and logs what is printed."""
+
+
+def is_stderr_a_log() -> bool:
+    """Return True if standard error is a log, which must get no secrets."""
+    return isinstance(sys.stderr, LogStream)
+
+
 def is_terminal(stream: IO[Any]) -> bool:
     """Return True if a standard stream is a terminal.
 

@@ -32,7 +32,6 @@ from node.group.addresses import SEATS_PER_ADDRESS
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
 from node.network.public_url import NOT_PUBLIC, PublicOptions
 from node.recording.log_setup import app_log
-from node.recording.stderr_log import is_stderr_a_log
 from node.runtime.events import Event, EventsDropped, GroupChanged, Notice, StageChanged
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
@@ -41,7 +40,7 @@ from node.storage.folder import check_folder
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.version_mark import require_no_other_version
-from node.system import has_desktop, is_terminal
+from node.system import has_desktop, is_stderr_a_log, is_terminal
 from node.terminal.console import (
     Keyboard,
     keyboard,

@@ -163,7 +163,7 @@ def run_command(arguments: Sequence[str]) -> int:
 def _report(error: Exception, arguments: Sequence[str]) -> int | None:
     """Report an error in one line and return the exit code, or None to print a bug's traceback."""
     from node import errors  # It loads the catalog, which `--help` does not need.
-    from node.recording.stderr_log import is_stderr_a_log
+    from node.system import is_stderr_a_log
 
     is_bug = False
     match error:

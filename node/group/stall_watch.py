@@ -91,6 +91,8 @@ class StallWatch:
     def lacks_quorum(self) -> bool:
         """True if too few validators are linked and willing to vote."""
         runtime, membership = self._runtime, self._runtime.replica.final.membership
+        if runtime.health.no_vote_text and membership.validator_slots == (runtime.replica.player,):
+            return True  # No other validator could help this one to vote again.
         heard = self._peers.heard().values()
         suspended = {peer.link.peer for peer, presence in heard if presence.is_suspended}
         voting = sum(

@@ -184,7 +184,8 @@ class CollapsingHandler(logging.Handler):
     def emit(self, record: logging.LogRecord) -> None:
         """Write a record, or only count it if a similar one was written recently."""
         now, text = time.monotonic(), record.getMessage()
-        self._write_repeats(now, now - REPEAT_SECONDS)
+        is_last = text.startswith("exit ")  # A script looks for the error in the last line.
+        self._write_repeats(now, math.inf if is_last else now - REPEAT_SECONDS)
         if text.startswith(MILESTONE_PREFIXES):
             super().emit(record)
             return

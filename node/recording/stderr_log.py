@@ -12,7 +12,7 @@ from contextlib import contextmanager, redirect_stderr, suppress
 from typing_extensions import override
 
 from node.recording.log_setup import CollapsingHandler, handling
-from node.system import is_terminal
+from node.system import LogStream, is_terminal
 
 BACKLOG_LINES_MAX = 4_096
 """The most lines that wait for a slow reader. Beyond that, the oldest are dropped."""
@@ -59,7 +59,7 @@ class _StderrHandler(CollapsingHandler, _Writer):
     """Collapses repeated messages as the log file does."""
 
 
-class _NoticeStream(io.TextIOBase):
+class _NoticeStream(LogStream):
     """Replaces `sys.stderr`, and turns what is printed into `notice` events.
 
     They go only to standard error, and never to a log file.
@@ -106,11 +106,6 @@ def logging_to_stderr(*, as_json: bool) -> Iterator[None]:
             yield
     finally:
         handler.drain()
-
-
-def is_stderr_a_log() -> bool:
-    """Return True inside `logging_to_stderr`, if that has taken effect."""
-    return isinstance(sys.stderr, _NoticeStream)
 
 
 def drain_stderr_log() -> None:

@@ -16,8 +16,7 @@ from node.control.commands import LINE_CHARS_MAX
 from node.control.control import NodeAccess
 from node.errors import NoTableError, OperatorError
 from node.qr import NARROW_BORDER, qr_text
-from node.recording.stderr_log import is_stderr_a_log
-from node.system import is_terminal
+from node.system import is_stderr_a_log, is_terminal
 from node.terminal.completion import Complete
 from node.terminal.execute import Answer
 from node.terminal.play import Terminal

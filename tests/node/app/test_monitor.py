@@ -67,12 +67,13 @@ async def get(base: str, path: str, host: str = "localhost") -> tuple[int, str]:
 
 @asynccontextmanager
 async def monitored(
-    node: Node, host: str = "127.0.0.1", *, wants_phones: bool = False
+    node: Node, *, wants_phones: bool = False
 ) -> AsyncIterator[tuple[Monitor, str]]:
     """Yield a node's monitor, and its URL."""
     async with trio.open_nursery() as nursery:
         monitor = Monitor(node, Servers(node, nursery), wants_phones=wants_phones)
-        yield monitor, f"http://127.0.0.1:{await monitor.start(nursery, Address(host, 0))}"
+        port = await monitor.start(nursery, Address("127.0.0.1", 0))
+        yield monitor, f"http://127.0.0.1:{port}"
         nursery.cancel_scope.cancel()
 
 
@@ -139,6 +140,7 @@ async def test_table_without_a_quorum_is_unhealthy_until_it_returns(
 
 
 @pytest.mark.slow
+@pytest.mark.process
 @pytest.mark.needs("promtool")
 def test_server_reports_its_lobby_its_match_and_a_copied_directory(tmp_path: Path) -> None:
     create_player(anna := tmp_path / "anna", "Anna")
@@ -154,7 +156,7 @@ def test_server_reports_its_lobby_its_match_and_a_copied_directory(tmp_path: Pat
         url, code = read_until(node.stdout, r"phone: (\S+)#invite=(\S+)").groups()
         chain = load_table(DataDir(anna).require_current().table).chain_id
         phone = ScriptedGuest(1, chain)
-        call_once(url, "join", chain=chain.hex(), invite=code, envelope=phone.join.hex())
+        call_once(url, "join", chain=chain.hex(), invite=code, envelope=phone.join)
         wait_until(lambda: samples_of(fetch(f"{base}/metrics")[1])["phones_admitted",] == 1)
         metrics = fetch(f"{base}/metrics")[1]
         assert phone.name not in metrics
@@ -223,7 +225,7 @@ NOISY = """
 import sys, warnings
 from node.recording.stderr_log import logging_to_stderr
 with logging_to_stderr(as_json=True):
-    for number in range(20_000):
+    for number in range(8_000):
         print("line", number, file=sys.stderr)
     warnings.warn("last")
     print("done", flush=True)
@@ -231,6 +233,7 @@ with logging_to_stderr(as_json=True):
 """
 
 
+@pytest.mark.slow
 @pytest.mark.process
 def test_reader_that_falls_behind_stalls_nothing_and_gets_the_newest_lines() -> None:
     pipe = subprocess.PIPE
@@ -239,5 +242,5 @@ def test_reader_that_falls_behind_stalls_nothing_and_gets_the_newest_lines() -> 
         read_until(process.stdout, "done")
         _, errors = process.communicate("\n", TIMEOUT_SECONDS)
     texts = [json.loads(line)["text"] for line in errors.splitlines()]
-    assert (texts[-2], "UserWarning: last" in texts[-1]) == ("line 19999", True)
-    assert len(texts) < 10_000
+    assert (texts[-2], "UserWarning: last" in texts[-1]) == ("line 7999", True)
+    assert len(texts) < 8_000

@@ -11,6 +11,7 @@ import pytest
 from playwright.sync_api import Browser, Error, Page, expect
 
 from node.storage.config import APP_LOG_FILE
+from tests.node.processes import messages
 from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player, double_click
 from tests.node.web.conftest import Visit, read_page_url, start_node, store_table
 from tests.node.web.pages import press
@@ -217,7 +218,7 @@ def test_error_before_the_page_exists_appears_in_the_browser(
         failure = read_failure(context.new_page(), next_link())
         _, errors = process.communicate(timeout=TIMEOUT_SECONDS)
     assert process.returncode
-    assert reason in errors
+    assert reason in messages(errors)
     assert reason in failure
     assert str(data_dir) in failure
     assert "--" not in failure

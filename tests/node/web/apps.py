@@ -16,7 +16,7 @@ from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.fork_server import QuickPopen
-from tests.node.processes import wait_until
+from tests.node.processes import messages, wait_until
 from tests.node.web.live_client import LiveClient
 from tests.ports import free_ports
 
@@ -70,7 +70,7 @@ class App:
             self.process.terminate()
             _, errors = self.process.communicate(timeout=TIMEOUT_SECONDS)
             print(f"--- {self.data_dir}\n{errors}")  # pytest shows this after a failure.
-            assert "Traceback" not in errors, errors
+            assert "Traceback" not in messages(errors), errors
 
     def request(self, path: str, body: object = None, **headers: str) -> Request:
         base, _, token = self.link.partition("#")
