@@ -29,6 +29,7 @@ from typing_extensions import override
 from node.errors import OperatorError, trying_to, unwrap_operator_error
 from node.storage.config import APP_LOG_FILE
 from node.storage.files import make_directory, require_regular, write_file
+from node.system import is_stderr_a_log
 
 log = logging.getLogger(__name__)
 
@@ -269,7 +270,7 @@ def logging_to(
         OperatorError: The log file cannot be opened for writing.
     """
     path = data_dir / name
-    if _is_standard_error(path):  # Each line would be written twice.
+    if is_stderr_a_log() and _is_standard_error(path):  # Each line would be written twice.
         yield
         return
     with trying_to(f"write {path}"):

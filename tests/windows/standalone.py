@@ -146,7 +146,7 @@ def test_linux_and_windows_files_play_a_game_and_verify_each_other(
         host.launch("host", "--seats", 2, *RULES, *(only and ("--relay", mosquitto.url, *only)))
         joiner.launch("join", host.read(r"^bitcraps\d+:\S+$"), *only)
         for computer in computers:
-            computer.read(": at the table$")
+            computer.read(": at the table")
             computer.wait_for_roll(ROLLS_PER_STAGE)
             assert computer.transports() in ([["broker"]] if only else [["tcp"], ["udp"]])
         for computer in computers:
