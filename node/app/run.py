@@ -16,6 +16,7 @@ import trio
 from msgspec.structs import replace
 
 from node.app.lobby_console import LobbyConsole
+from node.app.monitor import Monitor
 from node.app.servers import GetLinks, Servers
 from node.app.table_services import BotOptions, serve_table
 from node.control.control import Control, NodeAccess
@@ -26,7 +27,6 @@ from node.errors import (
     NodeEndedError,
     NoTableError,
     OperatorError,
-    install_hint,
 )
 from node.group.addresses import SEATS_PER_ADDRESS
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
@@ -40,17 +40,18 @@ from node.storage.folder import check_folder
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.version_mark import require_no_other_version
-from node.system import has_desktop, is_terminal
+from node.system import has_desktop, is_stderr_a_log, is_terminal
 from node.terminal.console import (
     Keyboard,
     keyboard,
     print_guest_link,
-    print_invite,
     run_terminal,
     tell,
+    tell_secret,
 )
 from node.terminal.status_text import QUIT_STOPS_NODE, QuitTexts
 from node.views.wording import as_sentence
+from transport.base import Address
 
 if TYPE_CHECKING:
     from node.app.demo_table import DemoPlan
@@ -75,7 +76,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         exit_on_eof: Stop the node when standard input closes.
         page_port: Serve the page on this loopback port, or on any if it is 0.
         guests: Whether to serve players who have only a browser.
-        metrics: The loopback port for `/metrics` and `/health`.
+        metrics: The address for `/metrics` and `/health`.
         qr: Print a lobby's invite as a QR code too.
         how_to_start: The words shown to a host before "to begin when everyone is here".
     """
@@ -85,7 +86,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     exit_on_eof: bool = False
     page_port: int | None = None
     guests: bool = False
-    metrics: int | None = None
+    metrics: Address | None = None
     qr: bool = False
     how_to_start: str = "Type `start`"
 
@@ -103,7 +104,7 @@ async def _printing(node: Node, show_stage: Callable[[StageChanged], None]) -> A
     """
 
     def show(event: Event | EventsDropped) -> None:
-        if isinstance(event, Notice):
+        if isinstance(event, Notice) and not (event.is_logged and is_stderr_a_log()):
             tell(event.text)
         elif isinstance(event, StageChanged):
             show_stage(event)
@@ -156,6 +157,7 @@ async def run_node(
         begin(node)
         servers = Servers(node, nursery)
         await servers.open_socket()
+        await Monitor(node, servers, wants_phones=options.guests).start(nursery, options.metrics)
         serve = partial(serve_table, node, bot=options.bot)
         nursery.start_soon(node.for_each_table, serve)
         nursery.start_soon(node.for_each_table, servers.serve_phones)
@@ -183,20 +185,11 @@ async def run_node(
 async def _start_servers(
     node: Node, servers: Servers, options: RunOptions, nursery: trio.Nursery
 ) -> None:
-    """Start the metrics server, the player's web page and the guest server, as `options` ask.
+    """Start the player's web page and the guest server, as `options` ask.
 
     A guest is a player who has only a browser. If `options` ask for no guests but the table
     uses internet play, this waits until the node has created its guest server.
     """
-    if options.metrics is not None:
-        try:
-            from node.web.metrics import serve_metrics
-        except ImportError:
-            raise OperatorError(
-                f"--metrics needs a package that is not installed: {install_hint('metrics')}"
-            ) from None
-        port = await nursery.start(serve_metrics, Control(node), options.metrics)
-        tell(f"Metrics: http://127.0.0.1:{port}/metrics")
     has_owner = options.node.unattended is None
     if options.page_port is not None or (options.guests and has_owner):
         link = await servers.page.link(options.page_port or 0, "--page-port")
@@ -211,10 +204,7 @@ async def _invite_guests(
     pages: "NodePages", task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Admit guests, and print their link now and whenever it changes."""
-    # A log must not have the link, and a QR code in a journal helps nobody.
-    is_unattended = pages.feed.node.options.unattended is not None
-    show = partial(print_invite, qr=is_terminal(sys.stdout)) if is_unattended else print_guest_link
-    show(link := await pages.invite_guests())
+    print_guest_link(link := await pages.invite_guests())
     server = pages.require_guests()
     with pages.feed.node.events.subscribe(GroupChanged) as changes:
         task_status.started()
@@ -223,7 +213,7 @@ async def _invite_guests(
             while True:
                 await changes.receive()
                 if server.address.value and pages.feed.guest_invite and pages.guest_link != link:
-                    show(link := pages.guest_link)
+                    print_guest_link(link := pages.guest_link)
 
 
 async def _check_until_it_works(pages: "NodePages") -> None:
@@ -235,7 +225,7 @@ async def _check_until_it_works(pages: "NodePages") -> None:
     while finding := await (await pages.wait_for_guests()).check_public_url():
         if finding != last:
             tell(as_sentence(finding.message))
-        if finding.works:
+        if finding.works is not False:  # Behind a password, a further check learns nothing.
             return
         await trio.sleep(pause)
         pause, last = min(2 * pause, CHECK_PAUSE_SECONDS_MAX), finding
@@ -243,7 +233,7 @@ async def _check_until_it_works(pages: "NodePages") -> None:
 
 async def _show_link(link: str, *, opens_browser: bool) -> None:
     """Print the player's private link to the app, and open it in a browser if `opens_browser`."""
-    tell(f"Your private link:\n  {link}")
+    tell_secret(f"Your private link:\n  {link}")
     if opens_browser:
         await open_browser(link)
 
@@ -264,6 +254,8 @@ async def run_app(
     *,
     public: PublicOptions = NOT_PUBLIC,
     seats_per_address: int = SEATS_PER_ADDRESS,
+    metrics: Address | None = None,
+    json_log: bool = False,
     port: int = 0,
     opens_browser: bool = True,
     demo: "tuple[DemoPlan, bool] | None" = None,
@@ -276,6 +268,8 @@ async def run_app(
         internet: Overrides the configuration file's settings for internet play.
         public: The public address for phones, and its proxy.
         seats_per_address: See `NodeOptions`.
+        metrics: See `RunOptions`.
+        json_log: See `NodeOptions`.
         port: The page's loopback port, or 0 for the previous one if that is free.
         opens_browser: Whether to open the link as well as print it.
         demo: Start at this practice table, with or without guests. The terminal plays the
@@ -292,6 +286,7 @@ async def run_app(
         internet=internet,
         public=public,
         seats_per_address=seats_per_address,
+        json_log=json_log,
     )
     node = Node(data_dir, options, keys)
     async with AsyncExitStack() as stack:
@@ -310,6 +305,7 @@ async def run_app(
                 await _show_link(link, opens_browser=opens_browser)
                 return
         servers = Servers(node, nursery)
+        await Monitor(node, servers, wants_phones=bool(public.url)).start(nursery, metrics)
         home = await servers.start_home(resumes=demo is None)
         link = await home.link(port, "--port")
         await servers.open_socket()

@@ -91,6 +91,8 @@ class StallWatch:
     def lacks_quorum(self) -> bool:
         """True if too few validators are linked and willing to vote."""
         runtime, membership = self._runtime, self._runtime.replica.final.membership
+        if runtime.health.no_vote_text and membership.validator_slots == (runtime.replica.player,):
+            return True  # No other validator could help this one to vote again.
         heard = self._peers.heard().values()
         suspended = {peer.link.peer for peer, presence in heard if presence.is_suspended}
         voting = sum(
@@ -119,6 +121,11 @@ class StallWatch:
     def has_company(self) -> bool:
         """True if the player's table is running with a quorum, and another member is connected."""
         return any(peer.channel for peer in self._runtime.mesh.other_peers) and self.is_live
+
+    @property
+    def stalled_seconds(self) -> float:
+        """How long the table had been held up at the last sample."""
+        return max(0, self._sampled_at - self._stalled_since)
 
     @property
     def is_stalled_for_long(self) -> bool:

@@ -533,7 +533,6 @@ class TablePlace(Place):
         has_ended = self._membership.has_ended
         return (
             has_ended
-            or self._must_give_up
             or self._stall.lacks_quorum
             or self._stall.is_stalled_for_long
             or bool(self._other_tables.offers())
@@ -541,10 +540,9 @@ class TablePlace(Place):
 
     @property
     def _must_give_up(self) -> bool:
-        """True if an unattended server can never vote here again (PROTOCOL 9.2)."""
+        """True if an unattended server cannot vote. It is the only validator, so that lasts."""
         is_unattended = self.group.player.unattended is not None
-        has_ended = self._membership.has_ended
-        return is_unattended and self._runtime.replica.has_lost_records and not has_ended
+        return is_unattended and self._stall.lacks_quorum and not self._membership.has_ended
 
     def _cancel_moot_click(self, *, has_rolled: bool) -> None:
         """Withdraw the player's agreement to a new table if it is moot.
@@ -640,6 +638,11 @@ class TablePlace(Place):
     def is_live(self) -> bool:
         """True if a bet that is made at this node can become final."""
         return self._stall.is_live
+
+    @property
+    def stalled_seconds(self) -> float:
+        """See `StallWatch.stalled_seconds`."""
+        return self._stall.stalled_seconds
 
     @property
     def _hears_member(self) -> bool:

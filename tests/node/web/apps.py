@@ -16,7 +16,7 @@ from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.fork_server import QuickPopen
-from tests.node.processes import wait_until
+from tests.node.processes import messages, wait_until
 from tests.node.web.live_client import LiveClient
 from tests.ports import free_ports
 
@@ -44,18 +44,19 @@ class App:
         """Start the process, or start it again after `kill`."""
         self.process = self.spawn("--no-browser", "--data", str(self.data_dir), *self._options)
         output = ""
-        for line in self.process.stderr or ():
+        for line in self.process.stdout or ():
             output += line
             if match := re.search(r"http://\S+", line):
                 self.link = match[0]
                 return
-        raise AssertionError(output)
+        raise AssertionError(output + self.process.communicate()[1])
 
     def spawn(self, *options: str) -> subprocess.Popen[str]:
-        """Start `bitcraps app` with a pipe as its standard error."""
+        """Start `bitcraps app` with pipes as its standard output and error."""
         return QuickPopen(
             [sys.executable, "-m", "node", "app", *options],
             stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
             encoding="utf-8",
         )
@@ -69,7 +70,7 @@ class App:
             self.process.terminate()
             _, errors = self.process.communicate(timeout=TIMEOUT_SECONDS)
             print(f"--- {self.data_dir}\n{errors}")  # pytest shows this after a failure.
-            assert "Traceback" not in errors, errors
+            assert "Traceback" not in messages(errors), errors
 
     def request(self, path: str, body: object = None, **headers: str) -> Request:
         base, _, token = self.link.partition("#")
