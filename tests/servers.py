@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.ports import free_address, free_ports
 from tests.harness.proxies import nginx_with
 from tests.harness.servers import (
     BROKERS,
@@ -20,7 +21,6 @@ from tests.harness.servers import (
     running_mosquitto,
     running_server,
 )
-from tests.ports import free_address, free_ports
 from transport.base import Address
 
 SERVER_FIXTURES = frozenset({"authority", "coturn"})

@@ -29,9 +29,9 @@ from tests.e2e.rooms import (
     rebuy,
     room,
 )
+from tests.harness.ports import free_ports
 from tests.node.processes import wait_until
 from tests.node.web.apps import UNTIMED_RULES, App
-from tests.ports import free_ports
 
 __all__ = ["room"]
 

@@ -8,9 +8,9 @@ import trio
 from node.cli.status import link_text
 from node.game.params import encode_params
 from node.runtime.reporting import node_status, table_view
+from tests.harness.ports import free_ports
 from tests.node.runtime.members import PARAMS, MemberNode, sit_and_bet, wait_for_agreement
 from tests.node.tables import HOST, make_table
-from tests.ports import free_ports
 from tests.transport.udp.lossy_proxy import LossyProxy
 from transport.base import Address
 

@@ -15,7 +15,7 @@ from node.game.operations import Operation, PlaceBet, Ready, Roll
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir, write_config
 from tests.harness.crowd_phones import Code, Guest
-from tests.ports import free_ports
+from tests.harness.ports import free_ports
 
 ROOT = Path(__file__).parents[2]
 SHORT_MATCH = ("--preset", "match", "--rule", "hands=1", "--rule", "betting_min_ms=0")

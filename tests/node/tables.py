@@ -10,7 +10,7 @@ from node.network.mesh import Contact, LinkSetup, Mesh
 from node.storage.config import Config
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
-from tests.ports import free_ports
+from tests.harness.ports import free_ports
 from transport.base import Address
 
 HOST = "127.0.0.1"

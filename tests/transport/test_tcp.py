@@ -12,7 +12,7 @@ import trio
 import trio.testing
 
 from node.system import IS_WINDOWS
-from tests.ports import free_address
+from tests.harness.ports import free_address
 from tests.transport.links import STRANGER, TABLE, A, B, accept_any, credentials
 from transport import endpoint
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused

@@ -14,10 +14,10 @@ from playwright.sync_api import Page, expect
 
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
+from tests.harness.ports import free_ports
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
 from tests.node.tables import HOST
 from tests.node.web.conftest import Visit, visit  # noqa: F401  (a fixture)
-from tests.ports import free_ports
 from tests.windows import wine
 
 FIREWALL = Path(__file__).with_name("firewall.py")

@@ -22,10 +22,10 @@ from playwright.sync_api import expect
 
 from node.cli.options import DATA_VARIABLE
 from node.web.static_files import read_static_files
+from tests.harness.ports import free_ports
 from tests.harness.servers import Server
 from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
 from tests.node.web.conftest import Visit, play_one_roll, visit  # noqa: F401  (a fixture)
-from tests.ports import free_ports
 from tests.windows import wine
 from tests.windows.mixed_table import ROLLS_PER_STAGE, RULES, Computer, System
 

@@ -23,8 +23,8 @@ from netsim.model.determinism import PROJECT_PACKAGES
 from netsim.runner import dask_sweep, sweep as sweep_module
 from netsim.runner.sweep import Sweep, run_sweep
 from node.errors import OperatorError
+from tests.harness.ports import free_address
 from tests.netsim.scenarios import SHORT_SCENARIO
-from tests.ports import free_address
 
 pytestmark = [
     pytest.mark.extended,

@@ -25,13 +25,13 @@ from node.storage.keystore import Keys, create_keys
 from node.storage.table_file import member_of, sign_join
 from node.web.owner import TOKEN_IDLE_MS_MAX
 from tests.english import english
+from tests.harness.ports import free_address
 from tests.harness.servers import LOOPBACK, Authority, Server, running_nats
 from tests.node.processes import is_node_running, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once, running_app
 from tests.node.web.conftest import Visit, play_one_roll, read_page_url, start_node, store_table
 from tests.node.web.live_client import call_once
 from tests.node.web.playing import sit
-from tests.ports import free_address
 
 pytestmark = pytest.mark.extended
 

@@ -24,6 +24,7 @@ from node.lifecycle.node import Node
 from node.recording.log_setup import LOG_FILE, parse_line
 from node.storage.config import DataDir
 from node.storage.table_file import load_table
+from tests.harness.ports import free_ports
 from tests.harness.scripted_guests import ScriptedGuest
 from tests.node.node_processes import read_until
 from tests.node.nodes import run_node, running_node, solo_node, until
@@ -38,7 +39,6 @@ from tests.node.processes import (
 from tests.node.tables import make_table
 from tests.node.web.apps import create_player
 from tests.node.web.live_client import call_once
-from tests.ports import free_ports
 from transport.base import Address
 
 HEALTHY = 200, "healthy\n"

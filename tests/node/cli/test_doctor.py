@@ -10,9 +10,9 @@ import pytest
 from node.network.diagnostics import DiagnosticResult, run_diagnostics
 from node.network.invite import parse_invite
 from node.storage.config import Config, DataDir
+from tests.harness.ports import free_address
 from tests.node.processes import command, run_checked
 from tests.node.web.apps import App, create_player
-from tests.ports import free_address
 from transport.base import Address
 
 

@@ -27,8 +27,8 @@ from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_join
 from node.views.lobby import LobbyView
 from node.views.table import TableView
+from tests.harness.ports import free_ports
 from tests.node.tables import HOST
-from tests.ports import free_ports
 from transport.base import Address
 
 PARAMS = GameParams(

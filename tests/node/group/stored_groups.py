@@ -19,9 +19,9 @@ from node.results.summary import PlayerResult, Result, Status, Summary
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_accept
+from tests.harness.ports import free_ports
 from tests.node.nodes import run_node
 from tests.node.tables import HOST
-from tests.ports import free_ports
 
 GROUP = b"friday's group 1"
 NAMES = ("Carla", "Anna", "Ben", "Guest", "Troll", "Stranger")

@@ -32,10 +32,10 @@ from node.replica.membership import EndGame, SetLocked
 from node.runtime.events import BlockFinalized, StageChanged
 from node.storage.config import Config, DataDir
 from node.storage.table_file import Table
+from tests.harness.ports import free_ports
 from tests.node.group.stored_groups import GROUP, KEYS, earlier_results, group_table
 from tests.node.nodes import solo_node
 from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
-from tests.ports import free_ports
 from transport.base import Address
 
 PARAMS = encode_params(GameParams())

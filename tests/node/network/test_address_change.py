@@ -9,10 +9,10 @@ from node.control.control_socket import open_control
 from node.control.requests import GetStatus
 from node.game.params import GameParams, encode_params
 from node.storage.config import Config, DataDir, write_config
+from tests.harness.ports import free_ports
 from tests.node.node_processes import NodeProcesses, linked, nodes
 from tests.node.nodes import run_node
 from tests.node.tables import HOST, make_table
-from tests.ports import free_ports
 from transport.base import Address
 
 __all__ = ["nodes"]

@@ -20,6 +20,7 @@ from node.network.nat_traversal import NatTraversal
 from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import credentials_of
 from node.texts import Text
+from tests.harness.ports import free_ports
 from tests.node.group.groups import PARAMS, party
 from tests.node.group.lobbies import KEYS, run_in_virtual_time
 from tests.node.network.meshes import (
@@ -30,7 +31,6 @@ from tests.node.network.meshes import (
     skip_punching,
 )
 from tests.node.tables import HOST
-from tests.ports import free_ports
 
 pytestmark = [pytest.mark.slow, pytest.mark.trio(run=run_in_virtual_time)]
 

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from node.network.server_checks import check_servers, describe_nat
+from tests.harness.ports import free_address
 from tests.harness.servers import Authority, Server
 from tests.node.processes import new_data_dir, run, usage_error
-from tests.ports import free_address
 from tests.servers import private_relay
 from transport.base import parse_address
 from transport.broker.session import parse_broker_url

@@ -8,9 +8,9 @@ import trio
 
 from node.network.hole_punching import ObservedAddresses, credible_addresses
 from node.storage.internet import InternetSettings
+from tests.harness.ports import free_address
 from tests.harness.servers import LOOPBACK, Server
 from tests.node.network.meshes import block_direct_paths, running_meshes
-from tests.ports import free_address
 from transport.base import Address
 
 pytestmark = pytest.mark.slow

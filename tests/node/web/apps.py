@@ -16,9 +16,9 @@ from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.fork_server import QuickPopen
+from tests.harness.ports import free_ports
 from tests.node.processes import messages, wait_until
 from tests.node.web.live_client import LiveClient
-from tests.ports import free_ports
 
 TIMEOUT_SECONDS = 40
 LISTEN = "127.0.0.1:0"

@@ -27,9 +27,9 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.web.static_files import PAGE_VARIABLE, assemble_page, read_build
 from tests.fork_server import QuickPopen
+from tests.harness.ports import free_ports
 from tests.node.web.apps import App, create_player, running_app
 from tests.node.web.live_client import LiveClient
-from tests.ports import free_ports
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser, BrowserContext, Page, Route, ViewportSize

@@ -12,6 +12,7 @@ from playwright.sync_api import expect
 
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
+from tests.harness.ports import free_ports
 from tests.node.processes import run_checked
 from tests.node.web.apps import UNTIMED_RULES, App, fetch
 from tests.node.web.conftest import (
@@ -27,7 +28,6 @@ from tests.node.web.conftest import (
 from tests.node.web.interception import Interceptor
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat, sit_down
-from tests.ports import free_ports
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 

@@ -7,11 +7,11 @@ from playwright.sync_api import Browser, expect
 
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
+from tests.harness.ports import free_address
 from tests.harness.proxies import LOGIN, caddy_proxy
 from tests.harness.servers import Authority
 from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.phones import TIMEOUT_MS, ask_for_seat
-from tests.ports import free_address
 
 pytestmark = [pytest.mark.extended, pytest.mark.process]
 

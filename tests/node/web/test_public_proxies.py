@@ -18,6 +18,7 @@ from node.views.lobby import PROXY
 from node.web.http.proxy import CREDENTIALS_COOKIE
 from node.web.static_files import first_visit_paths
 from tests.fork_server import run_module
+from tests.harness.ports import free_address
 from tests.harness.proxies import LOGIN, caddy_proxy, nginx_proxy
 from tests.harness.servers import Authority, Server
 from tests.node.processes import messages, wait_until
@@ -25,7 +26,6 @@ from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player
 from tests.node.web.conftest import PHONE, Visit, start_node
 from tests.node.web.phones import TIMEOUT_MS, ask_for_seat
-from tests.ports import free_address
 
 pytestmark = [pytest.mark.extended, pytest.mark.process, pytest.mark.page_modules]
 

@@ -13,8 +13,8 @@ from itertools import chain, repeat
 import pytest
 import trio
 
+from tests.harness.ports import free_address
 from tests.harness.servers import LOOPBACK, Server
-from tests.ports import free_address
 from tests.servers import running_tinyproxy
 from transport.base import parse_address
 from transport.broker.mqtt import connect_broker

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import trio
 
-from tests.ports import free_address
+from tests.harness.ports import free_address
 from transport.base import Address
 
 

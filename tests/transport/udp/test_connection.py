@@ -12,11 +12,11 @@ import pytest
 import trio
 import trio.lowlevel
 
+from tests.harness.ports import free_address
 from tests.namespaces import (
     assert_recovers_before_timeout,
 )
 from tests.node.group.lobbies import run_in_virtual_time
-from tests.ports import free_address
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.lossy_proxy import LossyProxy
 from transport import features

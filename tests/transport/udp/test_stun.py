@@ -8,8 +8,8 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
+from tests.harness.ports import free_address
 from tests.harness.servers import LOOPBACK, Server
-from tests.ports import free_address
 from transport.base import Address
 from transport.dns import NameLookupError
 from transport.udp import stun
