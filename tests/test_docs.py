@@ -142,7 +142,7 @@ def all_options(group: click.Group) -> set[str]:
 def test_command_line_options_in_a_document_exist(path: Path) -> None:
     snippets = [*CODE_SPAN.findall(read_prose(path)), *example_commands(path)]
     for code in snippets:
-        if re.match(r"\S*(?:python|pipx?|pytest|ruff|dask)\b", code):
+        if re.match(r"\S*(?:python|pipx?|pytest|ruff|dask|docker)\b", code):
             continue  # These programs have their own options.
         valid_options = all_options(
             netsim_commands if "netsim" in f"{path.stem} {code.split()[0]}" else commands

@@ -32,7 +32,7 @@ def archive_old_games(
     tables = dict.fromkeys(each.summary.chain_id for each in held if each.summary.game in old)
     if not tables:
         return
-    archive = data_dir.archive
+    archive = DataDir(data_dir.archive)
     for directory in (archive.root, archive.tables_root, archive.results):
         make_directory(directory)
     with trying_to(f"move old games to {archive.root}"):

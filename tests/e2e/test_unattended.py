@@ -94,7 +94,7 @@ def test_archive_has_the_standings_of_the_older_matches(tmp_path: Path) -> None:
     with unattended_server(root, *SHORT_MATCH, "--keep-games", "1") as server:
         for number in range(3):
             trio.run(visit, [Guest(number, server.code, "127.0.0.1")])
-    output, _ = run_checked("standings", "--json", "--data", DataDir(root).archive.root)
+    output, _ = run_checked("standings", "--json", "--data", DataDir(root).archive)
     assert [player["name"] for player in json.loads(output)["history"]["players"]] == ["Guest 0"]
 
 

@@ -29,6 +29,7 @@ TERMINAL_ONLY = (
     # The commands, and the code that only they call.
     "node/cli/", "node/terminal/", "node/analysis/", "node/proofs/prover.py",
     "node/app/hosting.py", "node/app/lobby_console.py", "node/app/run.py", "node/app/standby.py",
+    "node/app/verdict.py", "node/settings/table_arguments.py:with_preset",
     "node/control/control_socket.py:_connect", "node/network/diagnostics.py:_check_bluetooth",
     "node/game/one_roll.py:parse_bet", "node/bots/simulation.py", "node/proofs/audit.py:audit_file",
     "node/game/craps/bet_grammar.py", "node/game/craps/bet_parser.py", "node/control/commands.py",

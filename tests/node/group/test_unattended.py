@@ -17,6 +17,7 @@ from node.lifecycle.node import NodeOptions
 from node.network.invite import parse_invite
 from node.replica.membership import EndGame
 from node.results.result_store import ResultStore
+from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.views.lobby import PhoneStart
 from tests.node.group.groups import party
@@ -173,7 +174,7 @@ async def test_old_games_move_to_an_archive_that_is_a_data_directory(tmp_path: P
             await next_game(host)
             chains.append(host.table.runtime.table.chain_id)
         data_dir = host.node.data_dir
-        for directory, expected in (data_dir.archive, chains[:2]), (data_dir, chains[2:]):
+        for directory, expected in (DataDir(data_dir.archive), chains[:2]), (data_dir, chains[2:]):
             stored = await trio.to_thread.run_sync(ResultStore, directory.results, b"")
             assert {held.summary.chain_id for held in stored.all()} == {*expected}
             assert directory.table_ids() == sorted(expected)
