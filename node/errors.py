@@ -193,3 +193,14 @@ def _is_harmless(char: str) -> bool:
 def printable_line(text: str) -> str:
     """Like `printable`, but also join the lines, so that the text cannot imitate other output."""
     return printable(" ".join(text.split()))
+
+
+@contextmanager
+def unless_results_are_lost() -> Iterator[None]:
+    """Ignore that state sync has lost the results of a submission. The caller looks again."""
+    try:
+        yield
+    except NoTableError:
+        raise
+    except OperatorError:
+        pass

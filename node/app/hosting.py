@@ -8,6 +8,7 @@ from node.game.params import JoinRule, decode_params
 from node.group.presence import Terms
 from node.group.seating import NewTable
 from node.lifecycle.node import Node
+from node.network.invite import Invite
 from node.replica.genesis import NONCE_BYTES
 from node.replica.names import TABLE_MARK, name_key
 from node.results.report import ID_CHARS
@@ -120,10 +121,10 @@ def unattended_terms(name: str, arguments: TableArguments, *, keeps_stacks: bool
     return Terms(name, params, int(not decoded.hands if keeps_stacks is None else keeps_stacks))
 
 
-def begin_unattended(
+def host_unattended(
     node: Node, *, config: Config, games: Sequence[StoredGame], group: bytes, is_new: bool
 ) -> None:
-    """Make an unattended server resume its unfinished game, or open a lobby for the next one.
+    """Make an unattended server resume its last table, or open a lobby for the next one.
 
     Args:
         node: The running node, which has no lobby or table yet.
@@ -136,12 +137,14 @@ def begin_unattended(
         OperatorError: The keys cannot be created or read.
     """
     assert node.options.unattended is not None
-    terms, identity = node.options.unattended.terms, node.create_keys(config).identity.public_key
+    terms = node.options.unattended.terms
+    assert terms is not None, "the host of a table has its terms"
+    identity = node.create_keys(config).identity.public_key
     # The id is not random, so that the link survives a restart before the first game.
     group = group or digest("server-group", identity)[:NONCE_BYTES]
-    last = latest_game(game for game in games if game.group == group)
-    if last is not None and last.unfinished_table and not is_new and _is_sole_table(last):
-        node.resume(config, last.unfinished_table)
+    last = _last_game(games, group)
+    if not is_new and (table := _table_to_resume(node, last)):
+        node.resume(config, table)
         return
     plan = NewTable(
         name=terms.name, params=terms.params, keeps_stacks=bool(terms.keeps_stacks), is_table=True,
@@ -150,9 +153,33 @@ def begin_unattended(
     node.host(config, plan)
 
 
-def _is_sole_table(game: StoredGame) -> bool:
-    """Return True if a game has only one computer, and that is the table instead of a player."""
-    founders = game.table.descriptor.members if game.table else ()
+def join_unattended(
+    node: Node, *, config: Config, games: Sequence[StoredGame], invite: Invite
+) -> None:
+    """Make a further node of a cluster resume its last table, or else follow the invite."""
+    if table := _table_to_resume(node, _last_game(games, invite.group)):
+        node.resume(config, table)
+    else:
+        node.join(config, invite)
+
+
+def _last_game(games: Sequence[StoredGame], group: bytes) -> StoredGame | None:
+    own = [game for game in games if game.group == group]
+    return next((game for game in own if game.is_current), None) or latest_game(own)
+
+
+def _table_to_resume(node: Node, game: StoredGame | None) -> Table | None:
+    """Return the table of a server's last game, unless a lobby must take its place.
+
+    The nodes of a cluster return to a table that has ended too, because they meet there.
+    """
+    if game is None or game.table is None:
+        return None
     players = game.summary.players if game.summary else ()
-    names = {each.nickname for each in founders} | {each.name for each in players if not each.guest}
-    return len(names) == 1 and names.pop().endswith(TABLE_MARK)
+    names = {each.nickname for each in game.table.descriptor.members}
+    names |= {each.name for each in players if not each.guest}
+    if not all(name.endswith(TABLE_MARK) for name in names):
+        return None
+    if node.options.unattended and node.options.unattended.cluster_secret:
+        return game.table
+    return game.unfinished_table if len(names) == 1 else None

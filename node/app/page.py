@@ -82,11 +82,15 @@ class NodePages:
         """Admit browser-only guests, and return the URL at which they join.
 
         Raises `OperatorError` if the guest server cannot start, or if the node is not at a table.
-        An unattended server also admits guests to its lobby.
+        An unattended host also admits guests to its lobby. A further node of its cluster waits for
+        a table, where it has learned the link.
         """
-        if self.feed.node.options.unattended is None:
-            await self.feed.node.at_table()
+        node = self.feed.node
+        if node.options.unattended is None:
+            await node.at_table()
         await (await self.wait_for_guests()).open()
+        if node.options.unattended is not None and node.options.unattended.terms is None:
+            await node.stage.wait_for(lambda stage: isinstance(stage, AtTable))
         return self.guest_link
 
     @property

@@ -30,6 +30,7 @@ from node.errors import (
 )
 from node.group.addresses import SEATS_PER_ADDRESS
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
+from node.network.invite import format_invite
 from node.network.public_url import NOT_PUBLIC, PublicOptions
 from node.recording.log_setup import app_log
 from node.runtime.events import Event, EventsDropped, GroupChanged, Notice, StageChanged
@@ -164,6 +165,7 @@ async def run_node(
         if options.node.unattended is not None:  # Its phones wait in the lobby too.
             with suppress(NoTableError):
                 await _start_servers(node, servers, options, nursery)
+                await _print_cluster_invite(node)
             await node.wait_stopped()
             return
         async with trio.open_nursery() as lobby:
@@ -180,6 +182,14 @@ async def run_node(
                 await run_terminal(Control(node), read, QUIT_STOPS_NODE)
                 node.go_home()
         await node.wait_stopped()
+
+
+async def _print_cluster_invite(node: Node) -> None:
+    """Print an invite for further nodes. It needs no secret, because the cluster's enrolls them."""
+    place = await node.place()
+    if place.group.cluster is not None:
+        invite = format_invite(replace(place.invite(), secret=b""))
+        tell(f"Further nodes of the cluster join with this invite: {invite}")
 
 
 async def _start_servers(

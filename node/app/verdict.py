@@ -4,6 +4,7 @@ import os
 import shutil
 from pathlib import Path
 
+from node.clock import monotonic_ms
 from node.errors import describe_error, printable_line
 from node.lifecycle.node import AtHome, Joining, Node, Stopped
 from node.lifecycle.open_table import OpenTable
@@ -22,7 +23,7 @@ def find_problem(node: Node, *, lacks_guest_server: bool) -> str:
 
     `lacks_guest_server` says that the node should serve phones, but does not listen for them.
     """
-    problem = _disk_problem(node.data_dir.root) or _stage_problem(node)
+    problem = _disk_problem(node.data_dir.root) or _stage_problem(node) or _cluster_problem(node)
     if not problem and lacks_guest_server:
         remedy = "open a table" if node.group is None else "if this lasts, see the log for why"
         problem = f"the server for phones is not listening: {remedy}"
@@ -50,6 +51,13 @@ def _stage_problem(node: Node) -> str:
             return f"this node has no seat yet ({as_clause(progress)}): check the table's host"
         case _:
             return "" if node.table is None else _table_problem(node.table)
+
+
+def _cluster_problem(node: Node) -> str:
+    lost_ms = None if node.group is None else node.group.quorum_lost_ms
+    if lost_ms is None or monotonic_ms() < lost_ms + STALL_MS:
+        return ""
+    return "this node is not at a table with a quorum of its cluster: start or reconnect the others"
 
 
 def _table_problem(table: OpenTable) -> str:

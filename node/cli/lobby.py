@@ -4,16 +4,19 @@
 original command.
 """
 
+import secrets
 from collections.abc import Callable, Sequence
 from functools import partial
+from pathlib import Path
 
 import click
 import trio
 from msgspec.structs import replace
 
 from node.app.hosting import (
-    begin_unattended,
     game_to_follow,
+    host_unattended,
+    join_unattended,
     plan_table,
     unattended_terms,
 )
@@ -36,6 +39,7 @@ from node.cli.table_options import given_options, table_options
 from node.errors import OperatorError, printable_line
 from node.game.params import decode_params
 from node.game.registry import valid_rules
+from node.group.cluster import CLUSTER_SECRET_FILE, read_secret
 from node.group.desk import Approves
 from node.group.seating import NewTable, report_version
 from node.group.stored_tables import read_games
@@ -75,6 +79,29 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
     return command
 
 
+def _unattended_options(command: Callable[..., object]) -> Callable[..., object]:
+    for option in (
+        click.option(
+            "--cluster-secret", type=click.Path(path_type=Path), metavar="FILE",
+            help="With --unattended: serve the public address together with the nodes that have "
+            f"the same secret. Default: the file {CLUSTER_SECRET_FILE} in the data directory.",
+        ),
+        click.option(
+            "--keep-games", type=WholeNumber(min=1), default=GAMES_KEPT, show_default=True,
+            metavar="N",
+            help="With --unattended: count the latest N games in the standings, and archive the "
+            "others.",
+        ),
+        click.option(
+            "--unattended", is_flag=True,
+            help="Serve phones with nobody at this computer, and start and end their games "
+            "automatically.",
+        ),
+    ):  # fmt: skip
+        command = option(command)
+    return command
+
+
 @click.command(cls=NodeCommand)
 @data_option
 @click.option("--name", help="Name of the table, 1 to 24 characters. Default: NICKNAME's table.")
@@ -92,14 +119,7 @@ def player_options(command: Callable[..., object]) -> Callable[..., object]:
     "By default they keep them, except for a match.",
 )  # fmt: skip
 @click.option("--qr", is_flag=True, help="Also show the invite as a QR code.")
-@click.option(
-    "--unattended", is_flag=True,
-    help="Serve phones with nobody at this computer, and start and end their games automatically.",
-)  # fmt: skip
-@click.option(
-    "--keep-games", type=WholeNumber(min=1), default=GAMES_KEPT, show_default=True, metavar="N",
-    help="With --unattended: count the latest N games in the standings, and archive the others.",
-)  # fmt: skip
+@_unattended_options
 @table_options
 @player_options
 @run_options
@@ -114,6 +134,7 @@ def host(
     qr: bool,
     unattended: bool,
     keep_games: int,
+    cluster_secret: Path | None,
     table_args: TableArguments,
     nickname: str | None,
     listen: str | None,
@@ -138,17 +159,18 @@ def host(
     with input_validation():
         if name is not None and (problem := validate_name("table name", normalize_name(name))):
             raise OperatorError(problem)
-        asks = options.is_interactive and not unattended
-        config, keys = _load_player(data_dir, nickname, listen, public, asks=asks)
+        ask = ask_nickname if options.is_interactive and not unattended else None
+        config, keys = _load_player(data_dir, nickname, listen, public, ask=ask)
     results, games = _read_games(data_dir, keys)
     title = normalize_name(name or default_table_name(config.nickname))
     if unattended:
         with input_validation():
             terms = unattended_terms(title, table_args, keeps_stacks=keep_stacks)
             chosen = find_group(games, group).group if group else b""
-        node = replace(options.node, unattended=Unattended(terms=terms, games_kept=keep_games))
-        serve = partial(begin_unattended, config=config, games=games, group=chosen, is_new=new_game)
-        _run(data_dir, keys, replace(options, node=node, guests=True), serve)
+            secret = _cluster_secret(data_dir, cluster_secret, options)
+        settings = Unattended(terms=terms, games_kept=keep_games, cluster_secret=secret)
+        serve = partial(host_unattended, config=config, games=games, group=chosen, is_new=new_game)
+        _run(data_dir, keys, _unattended(options, settings), serve)
         return
     with input_validation():
         last = game_to_follow(games, results, None if new_game and name is None else title, group)
@@ -176,13 +198,29 @@ def host(
 
 def _check_unattended(*, is_unattended: bool) -> None:
     """Raise `click.UsageError` if an option needs `--unattended`, or contradicts it."""
-    if not is_unattended and given_options("keep_games"):
-        raise click.UsageError("--keep-games needs --unattended")
+    if not is_unattended and (given := given_options("keep_games", "cluster_secret")):
+        raise click.UsageError(f"--{min(given).replace('_', '-')} needs --unattended")
     if is_unattended and (given := given_options("seats", "bot", "admit_all", "no_vote", "qr")):
         option = min(given).replace("_", "-")
         raise click.UsageError(
             f"--unattended seats only phones with its link: leave out --{option}"
         )
+
+
+def _cluster_secret(data_dir: DataDir, path: Path | None, options: RunOptions) -> bytes:
+    """Return the secret in `path` or in the default file, or b"". Raises `OperatorError`."""
+    default = data_dir.root / CLUSTER_SECRET_FILE
+    if path is None and not default.exists():
+        return b""
+    if given_options("new_game"):
+        raise OperatorError("the nodes of a cluster start each game together: leave out --new-game")
+    if not options.node.public.url:
+        raise OperatorError("the nodes of a cluster serve one name: add --public-url")
+    return read_secret(path or default)
+
+
+def _unattended(options: RunOptions, settings: Unattended) -> RunOptions:
+    return replace(options, node=replace(options.node, unattended=settings), guests=True)
 
 
 def _load_player(
@@ -191,13 +229,12 @@ def _load_player(
     listen: str | None,
     public: Sequence[str],
     *,
-    asks: bool,
+    ask: Callable[[str | None], str] | None,
 ) -> tuple[Config, Keys | None]:
     """Return the player's settings and keys. The keys are None if they do not exist yet.
 
-    With `asks`, a new player is asked for a nickname.
+    `ask` supplies the nickname of a new player, as for `player_config`.
     """
-    ask = ask_nickname if asks else None
     config = player_config(data_dir, nickname, listen, public, ask_nickname=ask)
     return config, None if is_new_player(data_dir) else unlock(data_dir)
 
@@ -227,6 +264,7 @@ def _run(
 @click.option(
     "--new-game", is_flag=True, help="Look for another table, even if your game is unfinished."
 )
+@_unattended_options
 @player_options
 @run_options
 def join(
@@ -234,6 +272,9 @@ def join(
     *,
     invite: tuple[str, ...],
     new_game: bool,
+    unattended: bool,
+    keep_games: int,
+    cluster_secret: Path | None,
     nickname: str | None,
     listen: str | None,
     public: tuple[str, ...],
@@ -252,10 +293,30 @@ def join(
     An INVITE leads to its sender's current game of that group, which becomes your current table. If
     the sender is offline, it rejoins your unfinished game of the group. In a lobby, type `ready` to
     agree to its rules and players. Without a terminal, the node agrees by itself.
+
+    With --unattended, this computer becomes a further node of an unattended server, and serves the
+    same link. It needs that server's cluster secret and --public-url. The command is then the same
+    at every start.
     """
+    _check_unattended(is_unattended=unattended)
+    ask = _node_nickname if unattended else ask_nickname if options.is_interactive else None
     with input_validation():
-        config, keys = _load_player(data_dir, nickname, listen, public, asks=options.is_interactive)
+        config, keys = _load_player(data_dir, nickname, listen, public, ask=ask)
     _, games = _read_games(data_dir, keys)
+    if unattended:
+        with input_validation():
+            if not (secret := _cluster_secret(data_dir, cluster_secret, options)):
+                raise OperatorError(
+                    "only an enrolled node can join a server: copy the server's secret to "
+                    f"{data_dir.root / CLUSTER_SECRET_FILE}, or name it with --cluster-secret"
+                )
+            if not invite:
+                raise OperatorError("give the invite that the server's log shows at its start")
+            first = read_invite(invite, ())
+        settings = Unattended(games_kept=keep_games, cluster_secret=secret)
+        serve = partial(join_unattended, config=config, games=games, invite=first)
+        _run(data_dir, keys, _unattended(options, settings), serve)
+        return
     with input_validation():
         current = next((game.unfinished_table for game in games if game.is_current), None)
         try:
@@ -273,6 +334,11 @@ def join(
             node.join(config, target)
 
     _run(data_dir, keys, options, begin)
+
+
+def _node_nickname(_user_name: str | None) -> str:
+    """The machines of a cluster tend to have the same user name, and a table's names differ."""
+    return f"Server {secrets.token_hex(3)}"
 
 
 def _choose_table(

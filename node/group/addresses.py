@@ -1,17 +1,22 @@
 """The addresses from which phones have joined at this node, and its player's decisions on them.
 
 Keys cost nothing, so the limit on new phones counts addresses (PROTOCOL 15.3). An *address* here is
-a result of `address_group`, or `RELAY`. The list belongs to one group and never leaves the node.
+a result of `address_group`, or `RELAY`. The list belongs to one group. Only the nodes of a
+cluster tell each other about it.
 """
 
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
+from heapq import nlargest
 from itertools import islice
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from consensus.encoding import Bytes32, Record, encode
-from node.errors import ErrorCode, OperatorError
+from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
+from node.group.presence import SHARED_ADDRESSES_MAX, SharedAddress
 from node.replica.membership import Member, Membership
 from node.storage.files import read_record, write_atomic
 from node.views.lobby import AddressState, AddressView
@@ -96,11 +101,14 @@ class Addresses:
         """Return the player's decision on an address."""
         return self._states.get(address, "limited")
 
+    def knows(self, address: str) -> bool:
+        """Return True if a phone has joined from this address, or the player has decided on it."""
+        return address in self._counts or address in self._states
+
     def set_state(self, address: str, state: AddressState) -> None:
-        """Record the player's decision. Raises `OperatorError` if the address is unknown."""
-        if address not in self._counts and address not in self._states:
-            raise OperatorError(f"no phone has joined from {address!r}", ErrorCode.NOT_FOUND)
-        self._states[address], self._is_saved = state, False
+        """Record the player's decision."""
+        self._is_saved &= self._states.get(address) == state
+        self._states[address] = state
 
     def is_full(self, address: str) -> bool:
         """Return True if a new key from this address needs the player's decision, or is refused."""
@@ -131,12 +139,36 @@ class Addresses:
             if len(names[address]) > 1 or address in asked or address in kept_out
         )  # fmt: skip
 
+    def merged(
+        self, own: Iterable[AddressView], shared: Iterable[SharedAddress]
+    ) -> tuple[AddressView, ...]:
+        """Add the addresses that other nodes have `shared` to the result of `views`."""
+        views = {view.address: view for view in own}
+        for other in shared:
+            state = self.state_of(other.address)
+            old = views.get(other.address, AddressView(address=other.address, state=state))
+            views[other.address] = replace(
+                old, names=(*old.names, *other.names), keys=old.keys + other.keys,
+                is_asking=old.is_asking or bool(other.is_asking),
+            )  # fmt: skip
+        return tuple(views[address] for address in sorted(views))
+
     def save(self, path: Path) -> None:
         """Store the list atomically if it has changed. Raises `OperatorError`."""
         if not self._is_saved:
             stored = StoredAddresses(tuple(self._addresses.items()), tuple(self._states.items()))
             write_atomic(path, _TAG, encode(stored), replace=True)
             self._is_saved = True
+
+
+def to_share(views: Iterable[AddressView]) -> tuple[SharedAddress, ...]:
+    """Return the most urgent of a node's addresses, for the other nodes of its cluster."""
+    used = (view for view in views if view.names or view.is_asking)
+    urgent = nlargest(SHARED_ADDRESSES_MAX, used, key=lambda view: (view.is_asking, view.keys))
+    return tuple(
+        SharedAddress(v.address, v.names[:SHARED_ADDRESSES_MAX], v.keys, int(v.is_asking))
+        for v in urgent
+    )
 
 
 def load_addresses(path: Path, limit: int) -> Addresses:

@@ -36,12 +36,14 @@ class Occasion(msgspec.Struct, frozen=True, kw_only=True):
         is_podium: False in a lobby.
         is_automatic: The server is unattended, and counts down as soon as anybody taps.
         is_wanted: A connected one of `phones` wants to play even if it has not tapped.
+        due_in_ms: The time after which other nodes of the cluster want the table, or None.
     """
 
     phones: Sequence[Entry]
     is_podium: bool
     is_automatic: bool = False
     is_wanted: bool = False
+    due_in_ms: int | None = None
 
 
 def tap_digest(start_id: str) -> bytes:
@@ -70,11 +72,13 @@ class AutoStart:
         self._occasion, self._now_ms = occasion, now_ms
         self._tapped &= keys
         if occasion.is_automatic and occasion.is_wanted and self._seen_ms:
-            self._count_down(self._since_ms + PODIUM_COUNTDOWN_MS if occasion.is_podium else 0)
+            earliest_ms = self._since_ms + PODIUM_COUNTDOWN_MS if occasion.is_podium else 0
+            self._count_down(max(earliest_ms, now_ms + COUNTDOWN_MS))
+        if occasion.due_in_ms is not None:
+            self._count_down(now_ms + occasion.due_in_ms)
 
-    def _count_down(self, earliest_ms: int = 0) -> bool:
+    def _count_down(self, due_ms: int) -> bool:
         """Start or shorten the countdown. Return False if it already ends at least as soon."""
-        due_ms = max(earliest_ms, self._now_ms + COUNTDOWN_MS)
         if self._due_ms is not None and self._due_ms <= due_ms:
             return False
         self._due_ms = due_ms
@@ -104,7 +108,7 @@ class AutoStart:
         is_new = decides and key not in self._tapped
         if is_new:
             self._tapped.add(key)
-        has_started = occasion.is_automatic and self._count_down()
+        has_started = occasion.is_automatic and self._count_down(self._now_ms + COUNTDOWN_MS)
         return is_new or has_started
 
     @property

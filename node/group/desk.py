@@ -181,6 +181,7 @@ class Desk:
 
     Attributes:
         approves: Whose requests are approved without asking the player.
+        is_unattended: The desk refuses every request about which it would have to ask.
         addresses: The addresses of the phones that this node has let in. The caller stores them
             before it forwards or approves a request.
         declines_hall: True if the player does not want this lobby or table to become a hall.
@@ -195,10 +196,9 @@ class Desk:
     ) -> None:
         """Start with an empty queue of join requests.
 
-        `approves` selects the applicants that the node approves without asking its player. A desk
-        that `is_unattended` refuses every request about which it would have to ask.
+        `approves` selects the applicants that the node approves without asking its player.
         """
-        self.approves, self._is_unattended = approves, is_unattended
+        self.approves, self.is_unattended = approves, is_unattended
         self.addresses = Addresses() if addresses is None else addresses
         self.declines_hall = False
         self._queue, self._arrivals = RequestQueue(), itertools.count()
@@ -373,7 +373,7 @@ class Desk:
             return None
         if request.new_seat and (holder := self._name_holder(venue, phone)) is not None:
             self.withdraw(phone.identity)
-            may_restore = bool(holder.guest) and not self._is_unattended
+            may_restore = bool(holder.guest) and not self.is_unattended
             return NameTaken(holder.nickname, self.free_name(venue, phone), may_restore)
         if isinstance(answer, Held):
             return answer
@@ -449,7 +449,7 @@ class Desk:
         host, membership = _own_name(venue).removesuffix(TABLE_MARK), venue.membership
         if self._exceeds_address(venue, new):
             self._held_until_ms[new.source] = new.expires_ms
-            if self._is_unattended:
+            if self.is_unattended:
                 return Held(Text("held_address_until_next_game"))
             return Held(Text("held_for_address", {"host": host}))
         if new.pool != Pool.ARRIVALS or membership.is_hall:
@@ -461,7 +461,7 @@ class Desk:
         queued = len(self._queue.pool(Pool.ARRIVALS))
         if (queued if venue.seats else membership.guest_count) >= PARTY_GUESTS_MAX:
             self._hall_wanted_until_ms = new.expires_ms
-            if self._is_unattended:
+            if self.is_unattended:
                 return Held(Text("held_until_next_game"))
             if self.declines_hall:
                 return Held(Text("held_until_seat_free", {"count": PARTY_GUESTS_MAX, "host": host}))
@@ -478,7 +478,7 @@ class Desk:
             return False
         has_played = phone.identity in self._last_phones or venue.roster.knows(Entry.of(phone))
         # An unattended server releases keys, which then count again.
-        is_new = (self._is_unattended or not has_played) and phone.identity not in self.addresses
+        is_new = (self.is_unattended or not has_played) and phone.identity not in self.addresses
         return is_new and self.addresses.is_full(new.source)
 
     def _enqueue(self, venue: Venue, new: Waiting, now_ms: int) -> Wording:
@@ -583,7 +583,7 @@ class Desk:
             return Text("join_address_removed", {"host": host})
         if refusal := _table_refusal(venue, applicant) or self._declined_text(venue, applicant):
             return refusal
-        if self._is_unattended and not self.walks_in(venue, new.request):
+        if self.is_unattended and not self.approves_unasked(venue, new.request):
             return _refusal_without_owner(new.request)
         is_uninvited = new.request.standing(venue.roster) == Standing.UNINVITED
         if is_uninvited and self._declines_by_source[new.source] >= DECLINES_PER_SOURCE:
@@ -701,14 +701,20 @@ class Desk:
         is_wanted = bool(self._hall_wanted_until_ms) or waits_elsewhere
         return is_wanted and venue.may_approve and self._may_become_hall(venue)
 
-    def address_views(self, venue: Venue) -> tuple[AddressView, ...]:
-        """Return the addresses that the player should see, with the phones that have seats."""
+    def own_addresses(self, venue: Venue) -> tuple[AddressView, ...]:
+        """Return the addresses that the player should see, with the phones that joined here."""
         if venue.seats:
             arrivals = (waiting for waiting in self._queue if waiting.pool == Pool.ARRIVALS)
             phones = [waiting.request.applicant for waiting in arrivals]
         else:
             phones = venue.membership.guests()
         return self.addresses.views(phones, self._held_until_ms)
+
+    def address_views(self, venue: Venue) -> tuple[AddressView, ...]:
+        """Return `own_addresses`, together with those of the other nodes of a cluster."""
+        members = venue.members.values() if self.is_unattended else ()
+        shared = (each for peer in members for status in peer.cluster for each in status.addresses)
+        return self.addresses.merged(self.own_addresses(venue), shared)
 
     @property
     def waiting(self) -> list[DeskRequest]:
@@ -814,6 +820,8 @@ class Desk:
             return False
         if request.claims_place or applicant.opening_stack != venue.expected_stack(applicant):
             return False
+        if self.is_unattended and not applicant.guest:
+            return request.is_invited  # Only an enrolled node is invited, or forwards requests.
         if roster.knows(Entry.of(applicant)):
             return True
         if not applicant.guest or name_key(applicant.nickname) in roster.protected_names:
@@ -946,8 +954,6 @@ def _table_refusal(venue: Venue, applicant: Member) -> Wording:
 def _refusal_without_owner(request: DeskRequest) -> Text:
     """Return why an unattended server refuses a request about which another node would ask."""
     applicant = request.applicant
-    if not applicant.guest:
-        return Text("join_only_phones")
     if request.is_invited or request.claims_place:
         return Text("join_name_reserved", {"name": applicant.nickname})
     return Text("needs_current_link")

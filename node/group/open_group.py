@@ -27,6 +27,7 @@ from node.errors import ErrorCode, OperatorError
 from node.game.registry import validate_params
 from node.group.addresses import SEATS_PER_ADDRESS, load_addresses
 from node.group.auto_start import AutoStart, Occasion
+from node.group.cluster import Cluster
 from node.group.copy_warnings import CopyWarnings
 from node.group.credentials import Codes
 from node.group.desk import Approves, Desk, Venue
@@ -35,7 +36,9 @@ from node.group.lobby import Lobby, Screen, Situation
 from node.group.notices import Notices
 from node.group.peers import STRANGER_SECONDS, Peer, Peers, Session
 from node.group.presence import (
+    AddressRule,
     Answer,
+    ClusterStatus,
     Computer,
     Presence,
     SignedRequest,
@@ -49,6 +52,7 @@ from node.group.stored_tables import store_admitted, store_new_table
 from node.group.unattended import Unattended
 from node.network.adapter import Adapter
 from node.network.address_book import FOUNDING_MS, AddressEntry, load_address_book
+from node.network.interfaces import is_address_group
 from node.network.invite import Invite, format_invite
 from node.network.mdns import DiscoveredTable
 from node.network.mesh import PAUSE_FACTOR, LocalLinkFactory
@@ -140,6 +144,9 @@ class OpenGroup:
         peers: The links to the other computers.
         place: The lobby or table that the node is at or is joining, or None at first.
         copy_warnings: The warnings that two computers have the same keys.
+        cluster: What this node shares with its operator's other nodes, or None.
+        quorum_lost_ms: Since when, on the monotonic clock, a node of a cluster has lacked a quorum.
+            It is None while it has one, and minus infinity until its first.
     """
 
     def __init__(
@@ -169,7 +176,46 @@ class OpenGroup:
         self._woken = trio.Event()
         self.copy_warnings = CopyWarnings(self.peers, self.desk, notices)
         url = player.public_url or self.roster.public_url
+        self.cluster: Cluster | None = None
+        self.quorum_lost_ms: float | None = None
         self.set_roster(self.roster.serve_at(url, os.urandom(NONCE_BYTES)))
+        if player.unattended is not None and player.unattended.cluster_secret:
+            self._enter_cluster(player.unattended)
+
+    def _enter_cluster(self, settings: Unattended) -> None:
+        path = self.player.data_dir.cluster(self.id)
+        cluster = Cluster(settings.cluster_secret, self.id, self.public_url, path)
+        if settings.terms is not None:
+            cluster.found(self.phone_secret, settings.terms, wall_clock_ms())
+        self.cluster, self.quorum_lost_ms = cluster, -math.inf
+        self._apply_decisions(cluster)
+
+    def enrolls(self, presence: Presence | None) -> bool:
+        """Return True if a presence is that of a node of this node's cluster."""
+        if self.cluster is None or presence is None:
+            return False
+        return self.cluster.enrolls(presence) and not self.is_removed(presence.sender.identity)
+
+    def hear_cluster(self) -> None:
+        """Apply what the operator has decided at other nodes. Raises `OperatorError`."""
+        enrolled = filter(self.enrolls, self.peers.presences().values())
+        heard = (
+            d for presence in enrolled for status in presence.cluster for d in status.decisions
+        )
+        if self.cluster is not None and self.cluster.merge(heard):
+            self._apply_decisions(self.cluster)
+
+    def _apply_decisions(self, cluster: Cluster) -> None:
+        for rule in cluster.choices(AddressRule):
+            self.desk.addresses.set_state(rule.address, rule.state)
+        self._set_links(cluster.applied_to(self.roster, self.identity))
+
+    def note_quorum(self, *, has_quorum: bool) -> None:
+        """Update `quorum_lost_ms`."""
+        if has_quorum:
+            self.quorum_lost_ms = None
+        elif self.cluster is not None and self.quorum_lost_ms is None:
+            self.quorum_lost_ms = monotonic_ms()
 
     def enter(self, place: "Place") -> None:
         """Make `place` the node's current one, and drop the join requests for the previous one.
@@ -216,9 +262,20 @@ class OpenGroup:
     def set_roster(self, roster: Roster) -> None:
         """Save and apply a new list of approved and removed devices. Raises `OperatorError`."""
         if roster != self.roster:
+            if self.cluster is not None:  # After a crash, the roster follows from the decisions.
+                self.cluster.decide(self.cluster.changes(self.roster, roster), wall_clock_ms())
             save_roster(self.player.data_dir.roster(self.id), roster)
             self.roster = roster
             self.wake()
+
+    def decide_address(self, address: str, state: AddressState) -> None:
+        """Set what the phones of an address get. Raises `OperatorError` if it is unknown."""
+        may_be_elsewhere = self.cluster is not None and is_address_group(address)
+        if not (may_be_elsewhere or self.desk.addresses.knows(address)):
+            raise OperatorError(f"no phone has joined from {address!r}", ErrorCode.NOT_FOUND)
+        if self.cluster is not None:
+            self.cluster.decide([AddressRule(address, state)], wall_clock_ms())
+        self.desk.addresses.set_state(address, state)
 
     def save_addresses(self) -> None:
         """Store the desk's addresses if they have changed. Raises `OperatorError`."""
@@ -237,6 +294,8 @@ class OpenGroup:
         """
         if not self.public_url:
             return self.secret
+        if self.cluster is not None and self.cluster.code:
+            return self.cluster.code
         return self.player.keys.invite_secret(self.id, b"public" + self.roster.public_salt)
 
     @property
@@ -255,6 +314,10 @@ class OpenGroup:
 
     def set_public_url(self, url: str) -> None:
         """Store and use a public address, or none if `url` is "". Raises `OperatorError`."""
+        if self.cluster is not None:
+            raise OperatorError(
+                "all nodes of a cluster have one address", hint="change --public-url at each"
+            )
         entered = replace(self.roster, public_url=url)
         self._set_links(entered.serve_at(url, os.urandom(NONCE_BYTES)))
 
@@ -547,7 +610,7 @@ class Place(ABC):
 
         Blocking it also replaces the invite, which those phones could use from another address.
         """
-        self.group.desk.addresses.set_state(address, state)
+        self.group.decide_address(address, state)
         if state == "blocked" and (venue := self.venue()) is not None:
             self._end_invite(venue)
         self.step()
@@ -560,8 +623,11 @@ class Place(ABC):
         """Return True if a peer may receive this node's status.
 
         The peer must be a member of the table, be known to the player, or hold a valid invite.
+        An unattended server tells only the nodes of its cluster.
         """
         group, identity = self.group, peer.link.peer
+        if group.player.unattended is not None:
+            return group.enrolls(peer.presence)
         if peer.is_member or self.knows(identity):
             return True
         secret = b"" if peer.presence is None else peer.presence.secret
@@ -701,12 +767,15 @@ class Place(ABC):
         start.observe(occasion, group.connected_phones(), now_ms)
         self._auto_start = start
         if start.is_due(now_ms):
-            # A server's visitors stay off the roster, which would outlast a reset of the link.
-            self._click_for_owner(terms, () if occasion.is_automatic else tuple(occasion.phones))
+            self._click_for_owner(occasion, terms)
         return start.view
 
-    def _click_for_owner(self, terms: Terms, phones: tuple[Entry, ...] = ()) -> None:
-        """Start a table, and add only `phones` to the roster, because nobody saw the screen."""
+    def _click_for_owner(self, occasion: Occasion, terms: Terms) -> None:
+        """Start a table. Nobody has seen the screen, so only the occasion's phones are approved.
+
+        A server's visitors stay off the roster, which would outlast a reset of the link.
+        """
+        phones = () if occasion.is_automatic else tuple(occasion.phones)
         self._press(replace(self._screen(), phones=phones, new=()), terms, is_proposal=True)
 
     # Steps.
@@ -746,6 +815,7 @@ class Place(ABC):
     def step(self) -> None:
         """Answer join requests, advance the lobby protocol, and update the status for each peer."""
         group, now_ms = self.group, monotonic_ms()
+        group.hear_cluster()
         venue = self.venue() if self.next_table is None else None
         answers = {peer: self.reception.answer(peer, venue) for peer in group.peers}
         if venue is not None:
@@ -761,8 +831,10 @@ class Place(ABC):
                 self.agreement = self._lobby.view(situation, now_ms)
                 self._update(situation)
         presence, copied = self._presence(), group.peers.check_copies()
+        status = () if group.cluster is None else (self._cluster_status(group.cluster),)
         for peer, answer in answers.items():
             addressed = self._address(presence, peer, answer)
+            addressed = replace(addressed, cluster=self._status_for(peer, status))
             peer.outgoing.set(replace(addressed, sees_copy=int(peer.link.peer in copied)))
             self._set_link_deadline(peer, answer)
         group.copy_warnings.update(
@@ -805,6 +877,19 @@ class Place(ABC):
             return Presence(self.own, table.chain_id, (table.record,), removed=removed)
         consent = () if click is None else (click.consent,)
         return Presence(self.own, self._chain_id, removed=removed, consent=consent)
+
+    def _cluster_status(self, cluster: Cluster) -> ClusterStatus:
+        """Return what this node tells the other nodes of its cluster."""
+        return ClusterStatus(cluster.proof(self.group.identity), cluster.decisions)
+
+    def _status_for(
+        self, peer: Peer, status: tuple[ClusterStatus, ...]
+    ) -> tuple[ClusterStatus, ...]:
+        """Return the part of `status` that a peer may see. Of two nodes, one must prove first."""
+        if self.group.enrolls(peer.presence):
+            return status
+        is_expected = self._is_asked(peer) or self.knows(peer.link.peer)
+        return tuple(ClusterStatus(each.proof) for each in status if is_expected)
 
     def _address(self, presence: Presence, peer: Peer, answer: Answer | None) -> Presence:
         """Return this node's status message `presence`, reduced to the parts that `peer` may see.

@@ -6,7 +6,7 @@ link is open. An optional field is a tuple with at most one item.
 """
 
 from functools import lru_cache
-from typing import Annotated
+from typing import Annotated, TypeAlias
 
 from msgspec import Meta
 
@@ -40,6 +40,7 @@ from node.replica.genesis import (
 from node.replica.membership import JOIN_BYTES_MAX
 from node.replica.names import validate_name
 from node.storage.table_file import SignedTable, validate_addresses
+from node.views.lobby import AddressState
 from transport.link import NO_CHAIN
 
 PRESENCE_BYTES_MAX = 768 << 10
@@ -59,6 +60,10 @@ CHUNK_BYTES = 128 << 10
 DECLINED_MAX = 64
 LEFT_OUT_MAX = 64
 REFUSAL_CHARS_MAX = 200
+DECISIONS_MAX = 256
+"""The most decisions that a cluster shares. An older one lasts at the nodes that have heard it."""
+SHARED_ADDRESSES_MAX = 32
+"""The most addresses, and names for each, that a node shows to the rest of its cluster."""
 
 _OPTIONAL, _PER_FOUNDER = Meta(max_length=1), Meta(max_length=MEMBERS_MAX)
 
@@ -187,6 +192,71 @@ class Chunk(Record, frozen=True):
     data: Annotated[bytes, Meta(max_length=CHUNK_BYTES)]
 
 
+class PublicLink(Record, frozen=True, tag=0):
+    """The secret in the phones' link at the public address `url`."""
+
+    url: str
+    code: Bytes16
+
+
+class NextTerms(Record, frozen=True, tag=1):
+    """The terms of a cluster's further games."""
+
+    terms: Terms
+
+
+class Removal(Record, frozen=True, tag=2):
+    """Whether a device is removed from the group."""
+
+    entry: Entry
+    is_removed: Bit
+
+
+class AddressRule(Record, frozen=True, tag=3):
+    """What the phones of an address get."""
+
+    address: str
+    state: AddressState
+
+
+Choice: TypeAlias = PublicLink | NextTerms | Removal | AddressRule
+
+
+class Decision(Record, frozen=True):
+    """What a cluster's operator has chosen at one of its nodes, and at which wall clock time."""
+
+    time_ms: Uint
+    choice: Choice
+
+
+class SharedAddress(Record, frozen=True):
+    """An address from which phones have joined at the sender. `AddressView` has the same fields."""
+
+    address: str
+    names: Annotated[tuple[Text, ...], Meta(max_length=SHARED_ADDRESSES_MAX)]
+    keys: Uint
+    is_asking: Bit
+
+
+class ClusterStatus(Record, frozen=True):
+    """What a node tells the other nodes of its cluster (PROTOCOL 15.9).
+
+    Attributes:
+        proof: Shows that the sender is enrolled. The other fields are empty unless the recipient
+            has shown that too.
+        decisions: All that the sender knows.
+        addresses: Those of the sender's phones that the operator should see.
+        has_player: 1 if a player of the sender's game is connected to it.
+        starts_in: The seconds until the sender agrees to the next game, once it counts down.
+    """
+
+    proof: Bytes32
+    decisions: Annotated[tuple[Decision, ...], Meta(max_length=DECISIONS_MAX)] = ()
+    addresses: Annotated[tuple[SharedAddress, ...], Meta(max_length=SHARED_ADDRESSES_MAX)] = ()
+    has_player: Bit = 0
+    starts_in: Annotated[tuple[Uint, ...], _OPTIONAL] = ()
+
+
 class Presence(Record, frozen=True):
     """The status message that a node sends to one peer: its table, lobby and join requests.
 
@@ -218,6 +288,7 @@ class Presence(Record, frozen=True):
         is_finished: For a recipient at another table, 1 if the game of `table` is over.
         joins: The id of the table whose offer the node's player has accepted, or empty.
         welcomes: 1 if the recipient joins the node's table, and nobody moves the other way.
+        cluster: Present if the node has a cluster secret.
     """
 
     sender: Computer
@@ -243,6 +314,7 @@ class Presence(Record, frozen=True):
     is_finished: Bit = 0
     joins: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
     welcomes: Bit = 0
+    cluster: Annotated[tuple[ClusterStatus, ...], _OPTIONAL] = ()
 
 
 def presence_frame(presence: Presence) -> bytes:

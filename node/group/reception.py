@@ -34,6 +34,10 @@ WAKES_BURST = 20
 
 Beyond it, a request is noticed by the step of the next second, or after the next approval.
 """
+NOT_ENROLLED = (
+    "this node is not enrolled: it must not have been removed, and needs the cluster secret and "
+    "the public address of the other nodes"
+)
 
 
 class Reception:
@@ -137,6 +141,8 @@ class Reception:
         is_nearby = (
             self._is_open_to_nearby and not presence.secret and link.path.name != BROKER_PATH
         )
+        if self._desk.is_unattended and not is_invited:
+            return refusal_answer(NOT_ENROLLED if presence.cluster else Text("join_only_phones"))
         if not (is_invited or is_nearby or venue.roster.is_removed(link.peer)):
             return refusal_answer(Text("join_link_expired"))
         if not _is_own_request(envelope, presence.sender, venue.chain_id):

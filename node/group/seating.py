@@ -71,6 +71,8 @@ from transport.endpoint import LinkListener
 from transport.link import NO_CHAIN, Link
 
 REDIAL_SECONDS = 0.5
+UNANSWERED_SECONDS = 2
+"""The pause after which an unattended server dials an inviter again that it has never reached."""
 ANSWER_SECONDS = 10
 """How long a joining node waits for the host's first status message, across all redials."""
 ASLEEP_SECONDS = 600.0
@@ -299,6 +301,7 @@ class HostedLobby(Place):
     @override
     def _update(self, situation: Situation) -> None:
         group, venue, screen = self.group, self.venue(), self._screen()
+        group.note_quorum(has_quorum=True)
         # A player who has named no number of seats has not agreed to whoever fills the lobby.
         starts_when_full = self._plan.seats < MEMBERS_MAX or group.player.confirms
         is_full = self._lobby.click is None and len(screen.computers) >= self._plan.seats
@@ -331,12 +334,14 @@ class HostedLobby(Place):
         """Return the phones that could start this lobby's game, or None if only the host can."""
         is_automatic = self.group.player.unattended is not None
         has_only_phones = all(request.applicant.guest for request in self._arrivals)
-        if not (has_only_phones and (is_automatic or self._is_party_table(venue))):
+        if not (is_automatic or (has_only_phones and self._is_party_table(venue))):
             return None
-        approved = (r for r in self._arrivals if self.group.desk.approves_unasked(venue, r))
+        phones = (request for request in self._arrivals if request.applicant.guest)
+        approved = (r for r in phones if self.group.desk.approves_unasked(venue, r))
         return Occasion(
             phones=[Entry.of(request.applicant) for request in approved], is_podium=False,
             is_automatic=is_automatic, is_wanted=True,
+            due_in_ms=None if has_only_phones else 0,  # The other nodes of a cluster have no lobby.
         )  # fmt: skip
 
     @override
@@ -384,7 +389,7 @@ class Joiner(Place):
             )
 
         try:
-            link = await self._dial_here_or_nearby(dial)
+            link = await self._dial_until_answered(dial)
         except OperatorError:
             if self._has_met_copy:
                 group.notices.warn_of_copy(COPY_FOUND)
@@ -411,6 +416,18 @@ class Joiner(Place):
         if self._lobby.click is not None and not group.player.confirms:
             group.notices.warn_about("unknown host", "")  # The player has pressed Ready anyway.
         return table
+
+    async def _dial_until_answered(self, dial: Callable[[], Awaitable[Link]]) -> Link:
+        """Dial once, or without end for an unattended server, which may start before its host."""
+        while True:
+            try:
+                return await self._dial_here_or_nearby(dial)
+            except OperatorError as error:
+                is_own = self._has_met_copy or self._invite.host == self.group.identity
+                if self.group.player.unattended is None or is_own:
+                    raise
+                self._show(None, error.wording)
+            await trio.sleep(UNANSWERED_SECONDS)
 
     async def _dial_here_or_nearby(self, dial: Callable[[], Awaitable[Link]]) -> Link:
         """Dial the inviter at the invite's addresses, and search the LAN if that fails.
@@ -691,7 +708,7 @@ async def join_table(group: OpenGroup, invite: Invite, show: Show) -> Table:
             table = await joiner.follow(rendezvous)
     if table.chain_id not in stored:
         _save_port(data_dir, config, address)
-        if table.slot_of(group.identity) is not None:
+        if table.slot_of(group.identity) is not None and player.unattended is None:
             _describe(table.descriptor, group.notices)
     return table
 
@@ -714,7 +731,10 @@ async def report_version(nickname: str, invite: Invite) -> None:
 
 
 def _own_computer(player: LocalPlayer, addresses: Sequence[Address]) -> Computer:
-    member = member_of(player.keys, player.config.nickname)
+    name = player.config.nickname
+    if player.unattended is not None:
+        name = table_nickname(name.removesuffix(TABLE_MARK))
+    member = member_of(player.keys, name)
     return Computer(member, tuple(map(str, addresses)), int(player.votes))
 
 

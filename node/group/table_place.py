@@ -5,8 +5,8 @@ table, which is one that has ended or cannot make progress.
 """
 
 import logging
-from collections.abc import Collection, Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import Collection, Sequence
+from contextlib import suppress
 from functools import partial
 
 import msgspec
@@ -16,11 +16,12 @@ from typing_extensions import override
 
 from consensus.crypto.signing import key_id
 from node import system
-from node.clock import monotonic_ms
-from node.errors import NoTableError, OperatorError, trying_to
+from node.errors import NoTableError, OperatorError, trying_to, unless_results_are_lost
 from node.game.params import decode_params, encode_params
 from node.game.receipts import receipt_text
+from node.group.addresses import to_share
 from node.group.auto_start import Occasion
+from node.group.cluster import Cluster
 from node.group.desk import Venue
 from node.group.downloads import chunk_for
 from node.group.lobby import (
@@ -35,16 +36,16 @@ from node.group.move import Move, may_lose_bets, remaining_validators
 from node.group.open_group import OpenGroup, Place
 from node.group.other_tables import OtherTables
 from node.group.peers import Peer, Session
-from node.group.presence import Chunk, Computer, Presence, Terms
+from node.group.presence import Chunk, ClusterStatus, Computer, Presence, Terms
 from node.group.removals import Removals
 from node.group.roster import Entry
 from node.group.stall_watch import StallWatch
-from node.group.unattended import Abandonment
+from node.group.unattended_table import UnattendedTable
 from node.network.address_book import AddressEntry, load_address_book
 from node.proofs.checkpoint import Checkpoint
 from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import Descriptor
-from node.replica.membership import EndGame, Member, Membership, OpenHall
+from node.replica.membership import Member, Membership, OpenHall
 from node.replica.names import name_key
 from node.results.people import People
 from node.results.result_exchange import ResultExchange
@@ -60,7 +61,6 @@ from node.storage.table_file import Table, member_of
 from node.texts import Text, Wording
 from node.views.lobby import AddressState
 from node.views.next_game import NextGameView, OfferView, next_game_text, with_consequences
-from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
@@ -126,6 +126,11 @@ class TablePlace(Place):
         self._other_tables = OtherTables(
             group, runtime, self._stall, self._seat_request, self._known_name
         )
+        self._unattended: UnattendedTable | None = None
+        if group.player.unattended is not None:
+            self._unattended = UnattendedTable(
+                group, runtime, self._stall, self._other_tables, self._present
+            )
         self._summary: Summary | None = None
         self._stacks: tuple[People, dict[str, int]] | None = None
         self._linked_at = trio.current_time()
@@ -145,8 +150,8 @@ class TablePlace(Place):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._follow_members)
             nursery.start_soon(self._submit_approvals)
-            if self.group.player.unattended is not None:
-                nursery.start_soon(self._end_when_abandoned)
+            if self._unattended is not None:
+                nursery.start_soon(self._unattended.run)
             nursery.start_soon(self._other_tables.join)
             nursery.start_soon(self._other_tables.search_lan, nursery, self.group.identity)
             try:
@@ -209,15 +214,20 @@ class TablePlace(Place):
     def _present(self) -> dict[bytes, Presence]:
         """Return the status messages of this table's connected members, by identity key.
 
-        A member is left out if the player does not know its computer (see `knows`), or if the
-        nickname in its message differs from its nickname at the table.
+        A member is left out unless this node `_listens_to` it, or if the nickname in its message
+        differs from its nickname at the table.
         """
         return {
             identity: _without_vote(presence) if member.offence else presence
             for identity, (peer, presence) in self.group.peers.heard().items()
-            if peer.is_member and (member := self._member_with(identity)) and self.knows(identity)
-            if member.nickname == presence.sender.member.nickname
+            if peer.is_member and (member := self._member_with(identity))
+            if self._listens_to(presence) and member.nickname == presence.sender.member.nickname
         }
+
+    def _listens_to(self, presence: Presence) -> bool:
+        """Return True if the sender is known, and at an unattended server also enrolled."""
+        is_trusted = self._unattended is None or self.group.enrolls(presence)
+        return is_trusted and self.knows(presence.sender.identity)
 
     @override
     def venue(self) -> Venue:
@@ -304,6 +314,17 @@ class TablePlace(Place):
         )  # fmt: skip
 
     @override
+    def _cluster_status(self, cluster: Cluster) -> ClusterStatus:
+        assert self._unattended is not None, "only an unattended server has a cluster"
+        start = self.next_game.phone_start
+        seconds = 0 if self._unattended.is_due else start and start.seconds
+        return replace(
+            super()._cluster_status(cluster), has_player=int(self._unattended.has_player),
+            addresses=to_share(self.group.desk.own_addresses(self.venue())),
+            starts_in=(seconds,) if isinstance(seconds, int) else (),
+        )  # fmt: skip
+
+    @override
     def _presence_for(self, peer: Peer, presence: Presence) -> Presence:
         if peer.presence is not None and peer.presence.fetch:
             presence = replace(presence, chunk=self._chunk_for(peer, peer.presence))
@@ -350,14 +371,14 @@ class TablePlace(Place):
     async def _submit_batch(self) -> bool:
         """Submit what is due and fits into one block. Return False if no approval was due."""
         group = self.group
-        with _unless_results_are_lost():
+        with unless_results_are_lost():
             await self.removals.vote_out_blocked(group.desk.addresses.is_blocked)
         self._note_removals()  # A block may have become final since the step.
         if not (due := group.desk.due_approvals(self.venue())):
             return False
         group.save_addresses()
         before = self._membership.root()
-        with _unless_results_are_lost():
+        with unless_results_are_lost():
             await self._runtime.submit(due)
         if self._membership.root() == before:
             await trio.sleep(RETRY_SECONDS)
@@ -365,23 +386,6 @@ class TablePlace(Place):
             seats = self._membership.guest_count if len(due) < MEMBER_OPERATIONS_MAX else 0
             await trio.sleep(max(BATCH_SECONDS, seats * FILL_SECONDS_PER_SEAT))
         return True
-
-    async def _end_when_abandoned(self) -> None:
-        runtime, group = self._runtime, self.group
-        abandonment = Abandonment(runtime.replica.setup.params.betting_max_ms, monotonic_ms())
-        with suppress(NoTableError):
-            while not self._membership.has_ended:
-                phones = group.connected_phones()
-                abandonment.observe(
-                    runtime.progress[1], monotonic_ms(),
-                    has_player=any(group.desk.is_seated(self._membership, key) for key in phones),
-                    is_held=bool(runtime.replica.final.game.pause.manual),
-                )  # fmt: skip
-                if abandonment.is_abandoned(monotonic_ms()):
-                    log.info("game abandoned height=%d", runtime.replica.final.height)
-                    with _unless_results_are_lost():
-                        await runtime.submit((EndGame(),))
-                await wait_for_tick()
 
     # Removal.
 
@@ -538,12 +542,6 @@ class TablePlace(Place):
             or bool(self._other_tables.offers())
         )
 
-    @property
-    def _must_give_up(self) -> bool:
-        """True if an unattended server cannot vote. It is the only validator, so that lasts."""
-        is_unattended = self.group.player.unattended is not None
-        return is_unattended and self._stall.lacks_quorum and not self._membership.has_ended
-
     def _cancel_moot_click(self, *, has_rolled: bool) -> None:
         """Withdraw the player's agreement to a new table if it is moot.
 
@@ -654,7 +652,7 @@ class TablePlace(Place):
         elsewhere = {
             identity: presence
             for identity, (peer, presence) in group.peers.heard().items()
-            if not (peer.is_member or presence.room) and self.knows(identity)
+            if not (peer.is_member or presence.room) and self._listens_to(presence)
         }
         terms = self._terms_to_play_on(is_roll_held=self._move.is_roll_held)
         # A computer at another table has another state of the game, so it can only start a new one.
@@ -750,9 +748,13 @@ class TablePlace(Place):
         self.offer_text = self._other_tables.failure if self.offer is None else self.offer.text
         is_stopped = self._is_stopped
         self.next_game = self._describe(situation) if is_stopped else NextGameView()
-        if self._must_give_up and self._lobby.click is None:
-            log.warning("game given up reason=the data directory was copied or has lost votes")
-            self._click_for_owner(self._next_terms)
+        if (unattended := self._unattended) is not None:
+            self.group.note_quorum(has_quorum=unattended.has_quorum)
+            press, must_confirm = (
+                partial(self._press, is_proposal=True),
+                self.agreement.must_confirm,
+            )
+            unattended.step(self._lobby, self._next_terms, press, must_confirm=must_confirm)
         if phone_start := self._start_for_phones(self._occasion(situation), self._next_terms):
             self.next_game = replace(self.next_game, phone_start=phone_start)
         self._exchange.set_live_table(b"" if is_stopped else self._chain_id)
@@ -763,22 +765,26 @@ class TablePlace(Place):
     @property
     def _next_terms(self) -> Terms:
         """The terms of a game that this node starts for its phones."""
-        if (unattended := self.group.player.unattended) is not None:
-            return unattended.terms
-        return replace(self._same_terms, keeps_stacks=0, continues=b"")
+        cluster, settings = self.group.cluster, self.group.player.unattended
+        chosen = (cluster and cluster.terms) or (settings and settings.terms)
+        return chosen or replace(self._same_terms, keeps_stacks=0, continues=b"")
+
+    @override
+    def _click_for_owner(self, occasion: Occasion, terms: Terms) -> None:
+        if self._unattended is None:
+            super()._click_for_owner(occasion, terms)
+        else:
+            self._unattended.start()
 
     def _occasion(self, situation: Situation) -> Occasion | None:
         """Return the phones that could start the next match, or None if only the owner can.
 
         A next match would undo the owner's End game or lock. An unattended server starts one all
-        the same, but only a match that was played to its end shows that its phones want another.
+        the same.
         """
         membership = self._membership
-        if membership.has_ended and self.group.player.unattended is not None:
-            return Occasion(
-                phones=self.phones(), is_podium=True, is_automatic=True,
-                is_wanted=self._is_match_finished,
-            )  # fmt: skip
+        if self._unattended is not None and membership.has_ended:
+            return self._unattended.occasion(self.phones(), is_finished=self._is_match_finished)
         if not (membership.has_ended and self._is_match_finished) or membership.is_locked:
             return None
         computers = sum(not membership.is_removed(slot) for slot in membership.computer_slots)
@@ -904,17 +910,6 @@ class TablePlace(Place):
         super()._store_admitted(table, checkpoint, members)
         if self._other_tables.conclude():
             self._leave()
-
-
-@contextmanager
-def _unless_results_are_lost() -> Iterator[None]:
-    """Ignore that state sync has lost the results of a submission. The next step looks again."""
-    try:
-        yield
-    except NoTableError:
-        raise
-    except OperatorError:
-        pass
 
 
 def _without_vote(presence: Presence) -> Presence:

@@ -1,7 +1,7 @@
 """What an unattended server decides in place of an owner (PROTOCOL 15.8).
 
-`AutoStart` starts its games, and `Desk` answers its join requests. This module ends a game that
-its players have left. It does no I/O and reads no clock. Times are monotonic, in milliseconds.
+`AutoStart` starts its games, and `Desk` answers its join requests. `UnattendedTable` drives the
+rest. This module does no I/O and reads no clock. Times are monotonic, in milliseconds.
 """
 
 import msgspec
@@ -20,12 +20,15 @@ class Unattended(msgspec.Struct, frozen=True, kw_only=True):
     """The settings of a node that serves phones with nobody in front of it.
 
     Attributes:
-        terms: The name and the rules of each game that it starts.
+        terms: The name and the rules of each game that it starts, or None if it has joined a
+            cluster, whose host sets them.
         games_kept: How many of the group's latest games are not moved to the archive.
+        cluster_secret: Enrolls the operator's further nodes. It is empty for a single server.
     """
 
-    terms: Terms
+    terms: Terms | None = None
     games_kept: int = GAMES_KEPT
+    cluster_secret: bytes = b""
 
 
 class Abandonment:
@@ -44,7 +47,7 @@ class Abandonment:
             rolls: The number of rolls so far.
             now_ms: The time.
             has_player: A player of the game is connected.
-            is_held: The owner has paused the game, which is then never abandoned.
+            is_held: The game is paused or has no quorum, and is then never abandoned.
         """
         if has_player or is_held:
             self._seen_ms = now_ms

@@ -317,7 +317,8 @@ class Node:
                     activity.ended.set()
                 await trio.lowlevel.checkpoint_if_cancelled()  # A stopping node is not at Home.
                 if not self.options.has_home:
-                    self._delete_empty_games()  # With Home, `games` does this.
+                    if activity.group.cluster is None:  # Its nodes meet again at their last table.
+                        self._delete_empty_games()  # With Home, `games` does this.
                     return
                 self.notices.clear()
                 self._enter(home)
@@ -466,10 +467,12 @@ class Node:
             OperatorError: As for `delete`.
         """
         self.delete(tables, force=force)
-        clear_roster(self.data_dir.roster(tables[0].group))
-        with trying_to(f"delete {(path := self.data_dir.addresses(tables[0].group))}"):
-            path.unlink(missing_ok=True)
-        self.results.delete_group(tables[0].group)
+        group = tables[0].group
+        clear_roster(self.data_dir.roster(group))
+        for path in self.data_dir.addresses(group), self.data_dir.cluster(group):
+            with trying_to(f"delete {path}"):
+                path.unlink(missing_ok=True)
+        self.results.delete_group(group)
 
     @property
     def reports(self) -> OpenTable | StoredReports:

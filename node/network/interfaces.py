@@ -113,6 +113,14 @@ def address_group(address: str) -> str:
     return str(ip.ipv4_mapped or ipaddress.IPv6Network((int(ip), _IPV6_SITE_BITS), strict=False))
 
 
+def is_address_group(text: str) -> bool:
+    """Return True if `address_group` gives this text for some IP address."""
+    try:
+        return address_group(str(ipaddress.ip_network(text).network_address)) == text
+    except ValueError:
+        return False
+
+
 def is_port_free(port: int) -> bool:
     """Return True if no program listens on this TCP port at any of this computer's addresses.
 

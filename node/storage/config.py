@@ -157,6 +157,10 @@ class DataDir(msgspec.Struct, frozen=True):
         """Return the path of the list of addresses from which a group's phones have joined."""
         return self.results / f"{group.hex()}.addresses"
 
+    def cluster(self, group: bytes) -> Path:
+        """Return the path of the decisions that the nodes of a group's cluster share."""
+        return self.results / f"{group.hex()}.cluster"
+
     @property
     def app_settings(self) -> Path:
         """The path of the private file with the app's ports and its web page's access token."""

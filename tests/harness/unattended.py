@@ -1,9 +1,16 @@
-"""An unattended server as a process, and visitors who come, play one match and leave."""
+"""Unattended servers as processes, and visitors who come, play one match and leave."""
 
+import re
+import secrets
 import subprocess
 import sys
+import threading
+import time
+from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, closing, contextmanager, suppress
+from functools import partial
+from http.client import HTTPConnection
 from pathlib import Path
 
 import trio
@@ -21,10 +28,11 @@ ROOT = Path(__file__).parents[2]
 SHORT_MATCH = ("--preset", "match", "--rule", "hands=1", "--rule", "betting_min_ms=0")
 NO_COUNTDOWN = {"auto_start.COUNTDOWN_MS": 0}
 RETRY_SECONDS = 0.05
+START_SECONDS = 60
 
 
 class Server:
-    """A running `bitcraps host --unattended`.
+    """A running `bitcraps host --unattended`, or `join`.
 
     Attributes:
         code: The loopback address of its guest server, and the secret in its link.
@@ -33,32 +41,42 @@ class Server:
 
     def __init__(self, process: "subprocess.Popen[str]", data_dir: DataDir) -> None:
         """Wait until the process has printed its link."""
-        assert process.stdout is not None
-        self.process, line = process, process.stdout.readline()
-        assert "#invite=" in line, f"the server has exited with {process.wait()}"
-        port = load_app_settings(data_dir).guest_port
-        self.code: Code = f"127.0.0.1:{port}", line.strip().rpartition("=")[2]
+        self.process = process
+        secret = self.next_secret()
+        self.code: Code = f"127.0.0.1:{load_app_settings(data_dir).guest_port}", secret
         self.link = "http://{}/#invite={}".format(*self.code)
+
+    def next_secret(self) -> str:
+        """Wait for the next link that the process prints, and return its secret."""
+        assert self.process.stdout is not None
+        watchdog = threading.Timer(START_SECONDS, self.process.kill)
+        watchdog.start()
+        line = self.process.stdout.readline()
+        watchdog.cancel()
+        assert "#invite=" in line, f"the server has exited with {self.process.wait()}"
+        return line.strip().rpartition("=")[2]
 
 
 @contextmanager
 def unattended_server(
-    root: Path, *options: str, waits_ms: Mapping[str, int] = NO_COUNTDOWN
+    root: Path, *options: str, waits_ms: Mapping[str, int] = NO_COUNTDOWN, invite: str = ""
 ) -> Iterator[Server]:
     """Run a server in the data directory `root`, and kill it on exit. Its log is `root.log`.
 
     `waits_ms` replaces constants of `node.group`, so that a caller need not wait for countdowns.
+    With an `invite`, the server joins a cluster.
     """
     data_dir = DataDir(root)
     if not root.exists():
-        write_config(data_dir, "Club", "127.0.0.1:0")
+        write_config(data_dir, root.name if invite else "Club", "127.0.0.1:0")
         update_app_settings(data_dir, guest_port=free_ports(1)[0])
     changes = (
         f"import node.group.{name.partition('.')[0]}; node.group.{name} = {value}"
         for name, value in waits_ms.items()
     )
     program = "\n".join((*changes, "from node.__main__ import main", "main()"))
-    command = "host", "--unattended", "--exit-on-eof", "--data", str(root), *options
+    role = ("join", invite) if invite else ("host",)
+    command = *role, "--unattended", "--exit-on-eof", "--data", str(root), *options
     with (
         root.with_suffix(".log").open("a") as log,
         subprocess.Popen(
@@ -70,6 +88,72 @@ def unattended_server(
             yield Server(process, data_dir)
         finally:
             process.kill()
+
+
+class Cluster:
+    """The nodes of one operator, numbered from the host on. Leave `stack` to kill them all.
+
+    Attributes:
+        nodes: Those that have been started, by number. Some may have been killed since.
+    """
+
+    def __init__(
+        self,
+        stack: ExitStack,
+        root: Path,
+        url: str,
+        table_options: Sequence[str] = SHORT_MATCH,
+        waits_ms: Mapping[str, int] = NO_COUNTDOWN,
+    ) -> None:
+        """Write a secret into the directory `root`, and start no node yet."""
+        self.nodes: dict[int, Server] = {}
+        self.secret = root / "secret"
+        self.secret.write_text(secrets.token_hex(32))
+        self._stack, self._root, self._url = stack, root, url
+        self._table_options, self._waits_ms = table_options, waits_ms
+        self._ports: defaultdict[int, list[int]] = defaultdict(partial(free_ports, 2))
+
+    def data_dir(self, number: int) -> DataDir:
+        """Return the data directory of a node."""
+        return DataDir(self._root / f"Node{number}")
+
+    def health_port(self, number: int) -> int:
+        """Return the loopback port of a node's `/health`."""
+        return self._ports[number][0]
+
+    @property
+    def invite(self) -> str:
+        """The invite in the host's log, once it is there."""
+        log, deadline = self.data_dir(0).root.with_suffix(".log"), time.monotonic() + START_SECONDS
+        while not (found := re.search(r"with this invite: (\S+)", log.read_text("utf-8"))):
+            assert time.monotonic() < deadline, "the host has logged no invite"
+            time.sleep(RETRY_SECONDS)
+        return found[1]
+
+    def start(self, number: int, *options: str) -> Server:
+        """Start a node, or kill and restart it. Return once it has printed the phones' link."""
+        if number in self.nodes:
+            self.kill(number)
+        health, listen = self._ports[number]
+        server = unattended_server(
+            self.data_dir(number).root, "--public-url", self._url, "--metrics", str(health),
+            "--listen", f"127.0.0.1:{listen}", "--cluster-secret", str(self.secret),
+            *(() if number else self._table_options), *options,
+            waits_ms=self._waits_ms, invite=self.invite if number else "",
+        )  # fmt: skip
+        self.nodes[number] = self._stack.enter_context(server)
+        return self.nodes[number]
+
+    def kill(self, number: int) -> None:
+        """End a node without warning."""
+        self.nodes[number].process.kill()
+        self.nodes[number].process.wait()
+
+    def health(self, number: int) -> str:
+        """Return a node's verdict, which is "healthy" or a problem."""
+        with closing(HTTPConnection("127.0.0.1", self.health_port(number))) as connection:
+            connection.request("GET", "/health")
+            return connection.getresponse().read().decode().strip()
 
 
 async def take_seat(guest: Guest) -> Json:

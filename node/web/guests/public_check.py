@@ -1,7 +1,6 @@
 """Checks a public address: the node requests it as a phone would, and looks at what arrives."""
 
 import re
-import secrets
 from http import HTTPStatus
 from urllib.parse import urlsplit
 
@@ -9,10 +8,14 @@ import trio
 from websockets.http11 import Response
 
 from node.network.diagnostics import DiagnosticResult
-from node.views.lobby import PROXY
 from node.web.api.routes import LIVE_PATH
-from node.web.http.proxy import CREDENTIALS_COOKIE, FORGED_ADDRESS, ReverseProxy, credentials_of
-from node.web.http.server import HttpRequest, has_own_host
+from node.web.http.proxy import (
+    CHECK_HEADER,
+    CREDENTIALS_COOKIE,
+    FORGED_ADDRESS,
+    Arrival,
+    ReverseProxy,
+)
 from transport.broker.dialing import (
     NO_RESPONSE,
     RESPONSE_TIMEOUT_SECONDS,
@@ -31,23 +34,23 @@ _SHOWN_LOCATION = re.compile(rf"[\w:/.%~\[\]-]{{1,{LOCATION_CHARS_MAX}}}", re.AS
 async def check_public_url(proxy: ReverseProxy, port: int) -> DiagnosticResult:
     """Return one sentence on whether the public address leads to the guest server at `port`.
 
-    If the proxy asks for a password, the result is neither a success nor a failure.
+    Any node of a cluster may answer. If the proxy asks for a password, the result is neither a
+    success nor a failure.
     """
-    url, query = proxy.url(), f"check={secrets.token_hex(16)}"
+    url, query = proxy.url(), proxy.check_query()
     needs_password = False
-    with proxy.expecting(query) as arrivals:
-        try:
-            reply = await _request(url, query)
-        except BrokerError as error:
-            problem = f"cannot be reached from this computer, because {error}"
+    try:
+        reply = await _request(url, query)
+    except BrokerError as error:
+        problem = f"cannot be reached from this computer, because {error}"
+    else:
+        if arrival := proxy.arrival_of(query, "".join(reply.headers.get_all(CHECK_HEADER))):
+            if proxy.url() == url:  # The owner may have changed it meanwhile.
+                proxy.record_check(arrival)
+            problem = _problem_of(arrival, reply.status_code)
         else:
-            if arrivals:
-                if proxy.url() == url:  # The owner may have changed it meanwhile.
-                    proxy.record_check(arrivals[0])
-                problem = _problem_of(proxy, arrivals[0], reply.status_code)
-            else:
-                needs_password = reply.status_code == HTTPStatus.UNAUTHORIZED
-                problem = explain_reply(reply, port)
+            needs_password = reply.status_code == HTTPStatus.UNAUTHORIZED
+            problem = explain_reply(reply, port)
     works = None if needs_password else not problem
     return DiagnosticResult(CHECK_NAME, works, f"the address {url} {problem or 'works'}")
 
@@ -86,18 +89,18 @@ def explain_reply(reply: Response, port: int) -> str:
     return f"{answer} (status {status}): {advice}"
 
 
-def _problem_of(proxy: ReverseProxy, arrival: HttpRequest, status: int) -> str:
+def _problem_of(arrival: Arrival, status: int) -> str:
     """Return what the proxy has done wrong with the check's request, or ""."""
-    if not proxy.has_address(arrival.address):
+    if not arrival.is_trusted:
         return (
             "has a proxy that BitCraps does not trust: if it is yours, start BitCraps with "
             f"the trusted proxy {arrival.address}"
         )
-    if not has_own_host(proxy.resolve(arrival)):
+    if not arrival.has_name:
         return "has a proxy that changes the name: make it pass the Host header on"
-    if proxy.client_address(arrival) == PROXY:
+    if not arrival.has_client:
         return "has a proxy that passes no client address: make it set X-Forwarded-For"
-    if credentials_of(arrival) is None:
+    if not arrival.has_cookie:
         return "has a proxy that drops the table's code: make it pass the Cookie header on"
     if status == HTTPStatus.FORBIDDEN:
         return "has a proxy that changes the origin: make it pass the Origin header on"

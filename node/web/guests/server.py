@@ -166,8 +166,9 @@ class GuestServer(BaseServer):
         self._opening = trio.Lock()
         self._listeners: list[trio.SocketListener] = []
         self.proxy = ReverseProxy(
-            lambda: group.public_url, self._node.options.public.proxies, saved.forgeable_url
-        )
+            lambda: group.public_url, self._node.options.public.proxies, saved.forgeable_url,
+            key=b"" if group.cluster is None else group.cluster.key,
+        )  # fmt: skip
         self.refusals = Tally()
         self.report = SharedReport()
         self._hall_bytes = HALL_BYTES  # Less if this process may open only a few files.

@@ -90,6 +90,8 @@ class HttpRequest(msgspec.Struct, frozen=True, kw_only=True):
     query: str
     headers: Mapping[str, str]
     body: bytes
+    reply_headers: Headers = ()
+    """Headers that any response gets, also an upgrade."""
 
 
 class Response(msgspec.Struct, frozen=True):
@@ -312,7 +314,7 @@ class _Connection:
             if isinstance(response, Upgrade):
                 await self._upgrade(request, response)
                 return
-            await self._send_response(response)
+            await self._send_response(response, request.reply_headers)
             if self._http.our_state is not h11.DONE or self._http.their_state is not h11.DONE:
                 return
             del request, response  # An idle connection must not hold their memory.
@@ -391,17 +393,21 @@ class _Connection:
         except h11.RemoteProtocolError as error:
             raise _RefusedError(error.error_status_hint, "malformed request") from None
 
-    async def _send_response(self, response: Response) -> None:
-        head = _head(response.status, response.headers, response.content_type, len(response.body))
+    async def _send_response(self, response: Response, further: Headers = ()) -> None:
+        headers = response.headers + further
+        head = _head(response.status, headers, response.content_type, len(response.body))
         body = [h11.Data(data=response.body)] if response.body and not self._omits_body else []
         await self._send(head, *body, h11.EndOfMessage())
 
     async def _upgrade(self, request: HttpRequest, upgrade: Upgrade) -> None:
         try:
-            channel = WebSocket(self._stream, request.headers, self._budget, self._ticket)
+            channel = WebSocket(
+                self._stream, request.headers, self._budget, self._ticket, request.reply_headers
+            )
         except HandshakeError as error:
             text = f"this route is a WebSocket: {error}"
-            await self._send_response(error_response(ErrorCode.INVALID, text, _CLOSE))
+            refusal = error_response(ErrorCode.INVALID, text, _CLOSE)
+            await self._send_response(refusal, request.reply_headers)
             return
         channel.own_bytes += COPIES * max(0, self._request_bytes - READ_BYTES)
         async with channel.opened(self._http.trailing_data[0]):

@@ -8,7 +8,7 @@ shares could not be deflated once for all.
 """
 
 import zlib
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, closing, suppress
 from http import HTTPStatus
 
@@ -67,7 +67,9 @@ class _AlreadyDeflated(Extension):
         return frame
 
 
-def _negotiate(headers: Mapping[str, str]) -> tuple[bytes, list[Extension]]:
+def _negotiate(
+    headers: Mapping[str, str], further: Iterable[tuple[str, str]]
+) -> tuple[bytes, list[Extension]]:
     """Return the response to a handshake and the agreed extensions, or raise `HandshakeError`.
 
     The library's `accept` would keep a refused request in memory until the next garbage collection.
@@ -84,6 +86,7 @@ def _negotiate(headers: Mapping[str, str]) -> tuple[bytes, list[Extension]]:
     except InvalidHandshake as error:
         raise HandshakeError(str(error)) from None
     reply = {"Upgrade": "websocket", "Connection": "Upgrade", "Sec-WebSocket-Accept": token}
+    reply.update(further)
     if terms:
         reply["Sec-WebSocket-Extensions"] = terms
     status = HTTPStatus.SWITCHING_PROTOCOLS
@@ -96,12 +99,17 @@ class WebSocket(Channel):
     _nursery: trio.Nursery
 
     def __init__(
-        self, stream: trio.SocketStream, headers: Mapping[str, str], budget: Budget, ticket: Ticket
+        self,
+        stream: trio.SocketStream,
+        headers: Mapping[str, str],
+        budget: Budget,
+        ticket: Ticket,
+        reply_headers: Iterable[tuple[str, str]] = (),
     ) -> None:
         """Check the `headers` of a GET request. Raises `HandshakeError`."""
         super().__init__(ticket)
         self._stream, self._socket, self._budget = stream, system_socket(stream), budget
-        self._acceptance, self._extensions = _negotiate(headers)
+        self._acceptance, self._extensions = _negotiate(headers, reply_headers)
         self._deflates = any(
             isinstance(each, PerMessageDeflate) and each.local_max_window_bits == zlib.MAX_WBITS
             for each in self._extensions

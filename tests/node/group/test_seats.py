@@ -254,8 +254,7 @@ def test_list_is_bounded_keeps_the_seated_and_fits_its_file(tmp_path: Path) -> N
         addresses.add(key, f"2001:db80:{0x1000 + number:x}:ff00::/56")
     addresses.trim(lambda key: key == keys[0])
     addresses.set_state("2001:db80:1000:ff00::/56", "blocked")
-    with pytest.raises(OperatorError, match="no phone has joined from '2001:db80:1001"):
-        addresses.set_state("2001:db80:1001:ff00::/56", "blocked")
+    assert not addresses.knows("2001:db80:1001:ff00::/56")
     addresses.save(path)
     stored = load_addresses(path, SEATS_PER_ADDRESS)
     assert [key for key in keys if key not in stored] == keys[1:3]

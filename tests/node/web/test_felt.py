@@ -227,7 +227,7 @@ def test_earlier_roll_can_be_opened_and_verified(page: Page) -> None:
     page.get_by_role("button", name="Earlier").click()
     expect(sheet.locator("h2")).not_to_have_text(title)
     page.get_by_role("button", name="Verify this roll").click()
-    expect(sheet.locator(".verify-result")).to_contain_text("one computer made it")
+    expect(sheet.locator(".verify-result")).to_contain_text("the house made it")
 
 
 def test_sic_bo_can_be_played_and_verified_in_the_browser(visit: Visit, tmp_path: Path) -> None:
@@ -242,5 +242,5 @@ def test_sic_bo_can_be_played_and_verified_in_the_browser(visit: Visit, tmp_path
         expect(page.locator("#hint")).to_contain_text(re.compile("You (won|lost|broke even)"))
         page.locator("#history button").click()
         page.get_by_role("button", name="Verify this roll").click()
-        expect(page.locator(".verify-result")).to_contain_text("one computer made it")
+        expect(page.locator(".verify-result")).to_contain_text("the house made it")
         page.close()

@@ -83,7 +83,7 @@ def play_on_phone(phone: Page) -> None:
     expect(phone.locator("#headline")).to_contain_text("The roll is ")
     phone.locator("#history button").first.click()
     phone.get_by_role("button", name="Verify this roll").first.click()
-    expect(phone.locator(".verify-result")).to_contain_text("one computer made it")
+    expect(phone.locator(".verify-result")).to_contain_text("the house made it")
 
 
 def host_in_app(page: Page) -> None:

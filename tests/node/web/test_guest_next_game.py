@@ -61,7 +61,7 @@ def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
         play_one_roll(guest_url, phone)
         phone.locator("#history button").click()
         phone.get_by_role("button", name="Verify this roll").click()
-        shows(phone, "#sheet", "one computer made it")
+        shows(phone, "#sheet", "the house made it")
         phone.keyboard.press("Escape")
         bet_on_field(phone, 5)
         run_checked("play", *data, "-c", "end game")

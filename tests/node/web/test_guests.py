@@ -224,7 +224,7 @@ def test_four_browsers_on_one_node_play_and_verify_a_full_hand(
     for warning in ("Anna could choose the dice", "could change it to bet your chips"):
         expect(guests["Ben"].locator("#sheet")).to_contain_text(warning)
     guests["Ben"].get_by_role("button", name="Verify this roll").click()
-    expect(guests["Ben"].locator(".verify-result")).to_contain_text("one computer made it")
+    expect(guests["Ben"].locator(".verify-result")).to_contain_text("the house made it")
 
     guests["Ben"].reload()
     expect(guests["Ben"].locator("#players .me")).to_contain_text("You")

@@ -192,7 +192,11 @@ def test_clients_are_one_address_from_a_forgery_until_a_check_passes() -> None:
         (request("10.0.0.9", peer="10.0.0.5"), PROXY),
         (request(f"{FORGED_ADDRESS}, 10.0.0.9"), CLIENT),
     ):
-        proxy.record_check(check)
+        query = proxy.check_query()
+        ((_, report),) = proxy.resolve(replace(check, query=query)).reply_headers
+        arrival = proxy.arrival_of(query, report)
+        assert arrival is not None
+        proxy.record_check(arrival)
         assert proxy.resolve(request(CLIENT)).address == address
         assert proxy.resolve(open_socket).address == address
         assert proxy.sender_of(head) == address

@@ -63,7 +63,7 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
     page.locator(".trust").click()
     expect(page.locator("#sheet")).to_contain_text("Anna is the house here.")
     page.get_by_role("button", name="Verify this roll").click()
-    expect(page.locator(".verify-result")).to_contain_text("one computer made it")
+    expect(page.locator(".verify-result")).to_contain_text("the house made it")
 
 
 def test_owner_page_says_to_restart_when_server_stays_unreachable(page: Page) -> None:

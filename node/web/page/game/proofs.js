@@ -109,5 +109,6 @@ async function compareWithProof(state, roll) {
     String(signed.dice) === String(dice) &&
     String(diceFromProof(parts.secrets, roll)) === String(dice) &&
     signed.chips === total(own);
-  return { isValid, house, height, secrets: parts.secrets };
+  const sharedHouse = state.view.has_one_operator ? "" : null; // Its computers have many names.
+  return { isValid, house: house ?? sharedHouse, height, secrets: parts.secrets };
 }

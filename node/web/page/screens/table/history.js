@@ -20,7 +20,7 @@ import { state } from "./state.js";
 
 /** @param {string} name */
 const rolledBy = (name) =>
-  name ? t("table.rolledBy", { name: ownerName(name) }) : t("table.rolledByOne");
+  name ? t("table.rolledBy", { name: ownerName(name) }) : t("table.rolledByHouse");
 
 /**
  * Return what the page has checked about a roll, or that it could not check.
@@ -155,8 +155,8 @@ export function fairnessSection(game, number) {
     names.length === 1 && isOfThisTable
       ? names[0]
       : /** @type {{house?: string}} */ (game.rollValidity?.get(rollKey(roll)))?.house;
-  const isSolo = house !== undefined || entry.secrets.length === 1;
-  const source = !isSolo ? "shared" : house ? "house" : "formerHouse";
+  const isSolo = house !== undefined || game.view.has_one_operator || entry.secrets.length === 1;
+  const source = !isSolo ? "shared" : house ? "house" : "unnamedHouse";
   const isSourceKnown =
     (isOfThisTable || isSolo || entry.secrets.length > 0) && !game.hasUnknownDealers;
   const message =

@@ -36,7 +36,7 @@ export function render({ app, game }) {
   const playersLabel = waiting ? t("bar.waiting", { count: waiting }) : t("bar.players");
   // Once a player of a match has bet, Invite and a calm badge are only in the players sheet.
   const isPlaying = match && (game.rank > 0 || Object.keys(game.myBets).length > 0);
-  const isCalm = ["house", "unanimous", "quorum"].includes(level);
+  const isCalm = ["house", "operator", "unanimous", "quorum"].includes(level);
   // The online count is stale while the page is disconnected, and means nothing among bots.
   const isStale = game.connectionError || game.isCutOff || game.isInOtherTab || app.practice;
   const hasTrust = game.verificationFailed || !(isStale || (isPlaying && isCalm));
@@ -118,7 +118,8 @@ function trustSheet() {
  * Return [key, values] for the trust badge: the table's fault tolerance, or a current problem.
  *
  * @param {Game} game
- * @returns {["failed" | "unknown" | "paused" | "house" | "unanimous" | "quorum", object]}
+ * @returns {["failed" | "unknown" | "paused" | "house" | "operator" | "unanimous" | "quorum",
+ *   object]}
  */
 function trustLevel(game) {
   const { names } = game.validatorSet;
@@ -129,6 +130,7 @@ function trustLevel(game) {
   if (game.waitingFor.length)
     return ["paused", { name: formatNames(game.waitingFor), online, count }];
   if (count === 1) return ["house", { name: memberName(names[0]), owner: ownerName(names[0]) }];
+  if (game.view.has_one_operator) return ["operator", {}];
   return [count < 4 ? "unanimous" : "quorum", { online, count }];
 }
 

@@ -1,0 +1,198 @@
+"""What an unattended server does at a table in place of an owner (PROTOCOL 15.8 and 15.9).
+
+A single server is treated as a cluster that has no other nodes.
+"""
+
+import logging
+from collections.abc import Callable, Mapping, Sequence
+from contextlib import suppress
+
+from msgspec.structs import replace
+
+from consensus.crypto.signing import key_id
+from consensus.protocol.validators import quorum
+from node.clock import monotonic_ms
+from node.errors import NoTableError, unless_results_are_lost
+from node.group import auto_start
+from node.group.auto_start import Occasion
+from node.group.lobby import Lobby, Screen
+from node.group.open_group import OpenGroup
+from node.group.other_tables import OtherTables
+from node.group.presence import Presence, Terms
+from node.group.roster import Entry
+from node.group.stall_watch import StallWatch
+from node.group.unattended import Abandonment
+from node.replica.membership import APPROVAL_MS, Approval, EndGame, Membership, Motion
+from node.runtime.runtime import ProtocolRuntime
+from transport.wakeup import wait_for_tick
+
+log = logging.getLogger(__name__)
+
+PATIENCE_MS = 10_000
+"""How long a game that is due waits for a node that is linked and has not agreed to it."""
+
+Press = Callable[[Screen, Terms, Sequence[bytes]], None]
+"""Agrees to a screen with these terms, and leaves out the computers with these identity keys."""
+
+
+class UnattendedTable:
+    """Ends an abandoned game, and takes the node to the next one with a quorum of its computers."""
+
+    def __init__(
+        self,
+        group: OpenGroup,
+        runtime: ProtocolRuntime,
+        stall: StallWatch,
+        other_tables: OtherTables,
+        present: Callable[[], Mapping[bytes, Presence]],
+    ) -> None:
+        """`present` returns the presences of the table's other enrolled members."""
+        self._group, self._runtime, self._stall = group, runtime, stall
+        self._other_tables, self._present = other_tables, present
+        self._due_ms: int | None = None  # Since when the next game has been due.
+        self._agreed: tuple[Terms, frozenset[bytes]] | None = None
+        self._followed: set[Approval] = set()
+
+    @property
+    def _membership(self) -> Membership:
+        return self._runtime.replica.final.membership
+
+    @property
+    def has_player(self) -> bool:
+        """True if a player of this game is connected to this node."""
+        desk, membership = self._group.desk, self._membership
+        return any(desk.is_seated(membership, key) for key in self._group.connected_phones())
+
+    @property
+    def is_due(self) -> bool:
+        """True while the node wants the next game now."""
+        return self._due_ms is not None
+
+    @property
+    def _founders_needed(self) -> int:
+        membership = self._membership
+        return quorum(sum(not membership.is_removed(slot) for slot in membership.computer_slots))
+
+    @property
+    def has_quorum(self) -> bool:
+        """True if enough enrolled nodes are here to play this game, or to found the next."""
+        count, replica = 1 + len(self._present()), self._runtime.replica
+        if not self._membership.has_ended:
+            return self._stall.is_live and count >= replica.validators.q
+        is_member = replica.player is not None and not self._membership.is_removed(replica.player)
+        return is_member and count >= self._founders_needed
+
+    # The running game.
+
+    async def run(self) -> None:
+        """End the game once it is abandoned, and approve what the other nodes have approved."""
+        runtime = self._runtime
+        abandonment = Abandonment(runtime.replica.setup.params.betting_max_ms, monotonic_ms())
+        with suppress(NoTableError):
+            while not self._membership.has_ended:
+                others = (status for peer in self._present().values() for status in peer.cluster)
+                abandonment.observe(
+                    runtime.progress[1], monotonic_ms(),
+                    has_player=self.has_player or any(status.has_player for status in others),
+                    is_held=bool(runtime.replica.final.game.pause.manual) or not self.has_quorum,
+                )  # fmt: skip
+                motions = self._motions_of_others()
+                if abandonment.is_abandoned(monotonic_ms()) and self._may_approve(EndGame()):
+                    log.info("game abandoned height=%d", runtime.replica.final.height)
+                    motions.append(EndGame())
+                if motions:
+                    with unless_results_are_lost():
+                        await runtime.submit(tuple(dict.fromkeys(motions)))
+                await wait_for_tick()
+
+    @property
+    def _approvals(self) -> list[Approval]:
+        now_ms = self._runtime.replica.final.time_ms
+        return [each for each in self._membership.approvals if now_ms < each.time_ms + APPROVAL_MS]
+
+    def _may_approve(self, motion: Motion) -> bool:
+        me = self._runtime.replica.player
+        has_approved = any((each.approver, each.motion) == (me, motion) for each in self._approvals)
+        return me is not None and self._membership.may_approve(me) and not has_approved
+
+    def _motions_of_others(self) -> list[Motion]:
+        """Return the motions that enrolled nodes have newly approved, and this one has not."""
+        enrolled = {self._membership.slot_of(key_id(key)) for key in self._present()}
+        approvals = [each for each in self._approvals if each.approver in enrolled]
+        new = [each.motion for each in approvals if each not in self._followed]
+        self._followed = {*approvals}
+        return [*filter(self._may_approve, new)]
+
+    # The next game.
+
+    def occasion(self, phones: tuple[Entry, ...], *, is_finished: bool) -> Occasion | None:
+        """Return the podium of a game that has ended, or None if no countdown may run.
+
+        Only a match that `is_finished`, and so was played to its end, shows that its phones want
+        another. A node of the cluster that is not at this table needs a running game to join.
+        """
+        if self.is_due or not self.has_quorum:
+            return None
+        others = (status for peer in self._present().values() for status in peer.cluster)
+        waits_ms = [1_000 * seconds for status in others for seconds in status.starts_in]
+        heard = self._group.peers.heard().values()
+        if any(not peer.is_member and self._group.enrolls(presence) for peer, presence in heard):
+            waits_ms.append(auto_start.COUNTDOWN_MS)
+        return Occasion(
+            phones=phones, is_podium=True, is_automatic=True, is_wanted=is_finished,
+            due_in_ms=min(waits_ms, default=None),
+        )  # fmt: skip
+
+    def start(self) -> None:
+        """Note that the next game is due."""
+        self._due_ms = monotonic_ms()
+        self._group.wake()
+
+    def step(self, lobby: Lobby, terms: Terms, press: Press, *, must_confirm: bool) -> None:
+        """Join the cluster's other table, or keep the node's agreement to the next game current."""
+        group, present = self._group, self._present()
+        members = (Entry.of(presence.sender.member) for presence in present.values())
+        group.set_roster(group.roster.approve(e for e in members if not group.roster.knows(e)))
+        heard = group.peers.presences()
+        offers = (o for o in self._other_tables.offers() if group.enrolls(heard[o.inviter]))
+        if (offer := next(offers, None)) is not None:
+            self._other_tables.accept(offer.id)
+        if self._must_give_up:
+            if lobby.click is None and (screen := lobby.screen("")):
+                log.warning("game given up reason=the data directory was copied or has lost votes")
+                press(_without_phones(screen), terms, ())
+        elif self.is_due and (offer is not None or not self.has_quorum):
+            self._due_ms = self._agreed = None
+            lobby.cancel()
+        elif self.is_due:
+            self._agree(lobby, terms, press, must_confirm=must_confirm)
+
+    @property
+    def _must_give_up(self) -> bool:
+        """True if this node cannot vote. It is the only validator, so that lasts."""
+        membership = self._membership
+        is_sole = membership.validator_slots == (self._runtime.replica.player,)
+        return is_sole and self._stall.lacks_quorum and not membership.has_ended
+
+    def _agree(self, lobby: Lobby, terms: Terms, press: Press, *, must_confirm: bool) -> None:
+        present, screen = self._present(), lobby.screen("")
+        assert screen is not None, "the lobby has shown the table that has ended"
+        assert self._due_ms is not None, "the caller has checked that"
+        left_out = {k for k, peer in present.items() if all(c.terms != terms for c in peer.consent)}
+        is_patient = monotonic_ms() < self._due_ms + PATIENCE_MS
+        if is_patient or 1 + len(present) - len(left_out) < self._founders_needed:
+            left_out.clear()
+        wanted = terms, frozenset(present.keys() - left_out)
+        if lobby.click is None:
+            press(_without_phones(screen), terms, sorted(left_out))
+            self._agreed = wanted
+        elif wanted != self._agreed:
+            lobby.cancel()  # The next step has a screen without the old click's computers.
+            self._group.wake()
+        elif must_confirm and screen.shows_draft and len(screen.computers) >= self._founders_needed:
+            press(_without_phones(screen), terms, ())  # The host does not see the same nodes.
+
+
+def _without_phones(screen: Screen) -> Screen:
+    """A server's visitors stay off the roster, which would outlast a reset of the link."""
+    return replace(screen, phones=(), new=())

@@ -1,0 +1,169 @@
+"""Four unattended servers behind one name, as processes (PROTOCOL 15.9)."""
+
+import secrets
+from collections.abc import Iterator
+from contextlib import ExitStack, suppress
+from pathlib import Path
+from typing import Any
+
+import pytest
+import trio
+
+from netsim.tiers.node.browser import Browser, Json
+from netsim.tiers.node.live_protocol import RefusedError
+from node.control.control_socket import query_node
+from node.control.requests import DecideAddress, GetView, LetBack, RemovePlayer, ResetInvite
+from node.errors import OperatorError
+from node.views.table import TableView
+from tests.harness.crowd_phones import Guest
+from tests.harness.unattended import Cluster, play_to_the_end, take_seat
+from tests.node.processes import TIMEOUT_SECONDS, run_checked, wait_until
+
+pytestmark = [pytest.mark.process, pytest.mark.extended]
+
+URL = "https://127.0.0.1:9"
+"""No proxy listens there. The phones use each node's own port."""
+ALL = range(4)
+
+
+@pytest.fixture
+def cluster(tmp_path: Path) -> Iterator[Cluster]:
+    with ExitStack() as stack:
+        nodes = Cluster(stack, tmp_path, URL)
+        for number in ALL:
+            nodes.start(number)
+        wait_for_votes(nodes, *ALL)
+        yield nodes
+
+
+def call(cluster: Cluster, number: int, request: Any) -> Any:
+    return trio.run(query_node, cluster.data_dir(number).root, request)
+
+
+def views(cluster: Cluster, *numbers: int) -> list[TableView]:
+    """Return the views of these nodes, or none if one of them is between two tables."""
+    with suppress(OperatorError):
+        return [call(cluster, number, GetView()) for number in numbers]
+    return []
+
+
+def wait_for_votes(cluster: Cluster, *numbers: int) -> None:
+    """Wait until these nodes are healthy validators of one table."""
+
+    def have_votes() -> bool:
+        seen = views(cluster, *numbers)
+        is_one_table = len({view.chain for view in seen}) == 1
+        are_healthy = all(cluster.health(number) == "healthy" for number in numbers)
+        return is_one_table and are_healthy and all(view.own.votes for view in seen)
+
+    wait_until(have_votes)
+
+
+def as_visitor(
+    cluster: Cluster, node: int, number: int, *, finishes: bool = True, source: str = "127.0.0.1"
+) -> Json:
+    """Take a seat at one node with the host's link, and return the view of that moment."""
+
+    async def come_and_go() -> Json:
+        guest = Guest(number, (cluster.nodes[node].code[0], cluster.nodes[0].code[1]), source)
+        with trio.fail_after(TIMEOUT_SECONDS):
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(guest.phone.run)
+                view = await take_seat(guest)
+                if finishes:
+                    await play_to_the_end(guest)
+                nursery.cancel_scope.cancel()
+        return view
+
+    return trio.run(come_and_go)
+
+
+def accepts(cluster: Cluster, node: int, code: str) -> bool:
+    try:
+        trio.run(Browser().fetch, cluster.nodes[node].code[0], "GET", f"app?invite={code}")
+    except RefusedError as error:
+        assert error.code == "needs_link"
+        return False
+    return True
+
+
+def test_matches_go_on_without_the_host_which_gets_its_vote_back(cluster: Cluster) -> None:
+    assert len({server.code[1] for server in cluster.nodes.values()}) == 1
+    first = as_visitor(cluster, 0, 1, finishes=False)
+    cluster.kill(0)
+    assert as_visitor(cluster, 1, 2)["chain"] == first["chain"]
+    second, third = as_visitor(cluster, 2, 3), as_visitor(cluster, 3, 4)
+    assert len({view["chain"] for view in (first, second, third)}) == 3
+    assert third["has_one_operator"]
+    cluster.start(0, "--name", "Sunday")
+    wait_for_votes(cluster, *ALL)
+    as_visitor(cluster, 0, 5)
+    wait_until(lambda: [view.ended for view in views(cluster, *ALL)] == [True] * 4)
+    cluster.kill(0)
+    assert as_visitor(cluster, 1, 6)["table"] == "Sunday"
+
+
+def test_no_match_starts_without_a_quorum_and_the_nodes_say_so(cluster: Cluster) -> None:
+    first = as_visitor(cluster, 1, 1)
+    wait_until(lambda: [view.ended for view in views(cluster, *ALL)] == [True] * 4)
+    cluster.kill(0)
+    cluster.kill(1)
+    wait_until(lambda: all("quorum" in cluster.health(number) for number in (2, 3)))
+    for view in views(cluster, 2, 3):
+        assert (view.chain, view.next_game.phone_start) == (first["chain"], None)
+    cluster.start(1)
+    assert as_visitor(cluster, 2, 2)["chain"] != first["chain"]
+    wait_for_votes(cluster, 1, 2, 3)
+
+
+def test_decisions_at_one_node_take_effect_at_all_also_at_one_that_was_down(
+    cluster: Cluster,
+) -> None:
+    def removed(number: int) -> list[str]:
+        return [p.name for view in views(cluster, number) for p in view.players if p.removed]
+
+    for number in 1, 2, 3:
+        as_visitor(cluster, 1, number, finishes=False)
+    # Without a proxy's header, all phones have one address.
+    wait_until(lambda: [len(a.names) for v in views(cluster, 2) for a in v.addresses] == [3])
+    old = cluster.nodes[0].code[1]
+    cluster.kill(0)
+    call(cluster, 2, RemovePlayer("Guest 1"))
+    wait_until(lambda: removed(3) == ["Guest 1"])
+    (address,) = views(cluster, 3)[0].addresses
+    call(cluster, 3, DecideAddress(address.address, "blocked"))
+    wait_until(lambda: len(removed(2)) == 3)
+    call(cluster, 3, ResetInvite())
+    (new,) = {cluster.nodes[number].next_secret() for number in (1, 2, 3)}
+    cluster.start(0)
+    wait_for_votes(cluster, *ALL)
+    assert [(accepts(cluster, n, old), accepts(cluster, n, new)) for n in ALL] == [
+        (False, True)
+    ] * 4
+    for view in views(cluster, *ALL):
+        assert (view.removed_names, view.addresses[0].state) == (("Guest 1",), "blocked")
+    call(cluster, 0, LetBack("Guest 1"))
+    wait_until(lambda: [view.removed_names for view in views(cluster, *ALL)] == [()] * 4)
+
+
+def test_validator_that_only_claims_the_name_shares_nothing_and_loses_its_place(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    (other := tmp_path / "other-secret").write_text(secrets.token_hex(32))
+    cluster.start(3, "--cluster-secret", str(other))
+    wait_until(lambda: [view.offline for view in views(cluster, 0, 3)] == [(), ()])
+    call(cluster, 3, ResetInvite())
+    forged = cluster.nodes[3].next_secret()
+    as_visitor(cluster, 0, 1)
+    next_game = as_visitor(cluster, 1, 2, finishes=False)
+    assert "Node3 (table)" not in {player["name"] for player in next_game["players"].values()}
+    call(cluster, 1, ResetInvite())
+    new = cluster.nodes[0].next_secret()
+    assert not any(accepts(cluster, number, forged) for number in ALL[:3])
+    assert (accepts(cluster, 3, new), accepts(cluster, 3, forged)) == (False, True)
+    assert "quorum" in cluster.health(3)
+    _, errors = run_checked(
+        "join", cluster.invite, "--unattended", "--data", tmp_path / "stranger",
+        "--public-url", URL, "--cluster-secret", other, "--listen", "127.0.0.1:0", code=1,
+    )  # fmt: skip
+    assert "this node is not enrolled" in errors
