@@ -658,7 +658,8 @@ class TablePlace(Place):
         # A computer at another table has another state of the game, so it can only start a new one.
         new_game = self._terms_to_play_on(is_roll_held=True)
         peers = {key: with_valid_terms(peer, new_game) for key, peer in elsewhere.items()}
-        peers |= {key: with_valid_terms(peer, terms) for key, peer in present.items()}
+        name = self._next_terms.name  # A cluster's host may have changed it.
+        peers |= {key: with_valid_terms(peer, terms, name) for key, peer in present.items()}
         situation = Situation(
             own=own, roster=group.roster, peers=peers, present=Screen(computers=(own,))
         )

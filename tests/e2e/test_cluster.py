@@ -82,7 +82,8 @@ def accepts(cluster: Cluster, node: int, code: str) -> bool:
     try:
         trio.run(Browser().fetch, cluster.nodes[node].code[0], "GET", f"app?invite={code}")
     except RefusedError as error:
-        assert error.code == "needs_link"
+        if error.code != "needs_link":
+            raise
         return False
     return True
 

@@ -181,8 +181,12 @@ async def play_to_the_end(guest: Guest) -> Json:
         with suppress(RefusedError):  # The roll has come first.
             await guest.phone.submit(taps)
         with trio.move_on_after(RETRY_SECONDS):
-            await guest.see(lambda view, roll=roll: view["rolls"] >= roll or view["ended"])
+            await guest.see(partial(_has_rolled, roll))
     return view
+
+
+def _has_rolled(roll: int, view: Json) -> bool:
+    return bool(view["rolls"] >= roll or view["ended"])
 
 
 async def visit(guests: Sequence[Guest]) -> float:

@@ -172,7 +172,8 @@ def check_app(machine: Machine) -> None:
         def spawn(self, *options: str) -> subprocess.Popen[str]:
             return subprocess.Popen(
                 [*BITCRAPS, "app", *options], cwd=ROOT, env=machine.environment,
-                stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, encoding="utf-8",
+                stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+                encoding="utf-8",
             )  # fmt: skip
 
     def assert_served() -> None:
