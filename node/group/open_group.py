@@ -269,10 +269,7 @@ class OpenGroup:
             self.wake()
 
     def decide_address(self, address: str, state: AddressState) -> None:
-        """Set what the phones of an address get. Raises `OperatorError` if it is unknown."""
-        may_be_elsewhere = self.cluster is not None and is_address_group(address)
-        if not (may_be_elsewhere or self.desk.addresses.knows(address)):
-            raise OperatorError(f"no phone has joined from {address!r}", ErrorCode.NOT_FOUND)
+        """Set what the phones of an address get, at all nodes of a cluster."""
         if self.cluster is not None:
             self.cluster.decide([AddressRule(address, state)], wall_clock_ms())
         self.desk.addresses.set_state(address, state)
@@ -610,7 +607,11 @@ class Place(ABC):
 
         Blocking it also replaces the invite, which those phones could use from another address.
         """
-        self.group.decide_address(address, state)
+        group, shown = self.group, (view.address for view in self.reception.addresses())
+        may_be_elsewhere = group.cluster and (is_address_group(address) or address in shown)
+        if not (may_be_elsewhere or group.desk.addresses.knows(address)):
+            raise OperatorError(f"no phone has joined from {address!r}", ErrorCode.NOT_FOUND)
+        group.decide_address(address, state)
         if state == "blocked" and (venue := self.venue()) is not None:
             self._end_invite(venue)
         self.step()

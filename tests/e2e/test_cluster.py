@@ -138,9 +138,8 @@ def test_decisions_at_one_node_take_effect_at_all_also_at_one_that_was_down(
     (new,) = {cluster.nodes[number].next_secret() for number in (1, 2, 3)}
     cluster.start(0)
     wait_for_votes(cluster, *ALL)
-    assert [(accepts(cluster, n, old), accepts(cluster, n, new)) for n in ALL] == [
-        (False, True)
-    ] * 4
+    for number in ALL:
+        assert (accepts(cluster, number, old), accepts(cluster, number, new)) == (False, True)
     for view in views(cluster, *ALL):
         assert (view.removed_names, view.addresses[0].state) == (("Guest 1",), "blocked")
     call(cluster, 0, LetBack("Guest 1"))

@@ -71,13 +71,20 @@ from node.game.operations import (
 )
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.group.presence import (
+    AddressRule,
     Answer,
     Chunk,
+    ClusterStatus,
     Computer,
     Consent,
+    Decision,
     Fetch,
+    NextTerms,
     Presence,
+    PublicLink,
+    Removal,
     Room,
+    SharedAddress,
     SignedRequest,
     Terms,
 )
@@ -428,10 +435,19 @@ def admission() -> list[Golden]:
     answer = Answer(1, 3, "the table is full", (example.contact,), "join_lobby_full", ("Ann",), 4)
     origin = Origin(example.chain_id, HEIGHT, example.block, NAMES[:2])
     fetch, chunk = Fetch(example.chain_id, 131_072), Chunk(Fetch(example.block, 0), b"a part")
+    choices = (
+        PublicLink("https://craps.example.org", SECRET), NextTerms(terms),
+        Removal(Entry.of(members[2]), 1), AddressRule("203.0.113.7", "blocked"),
+    )  # fmt: skip
+    status = ClusterStatus(
+        digest("golden", b"proof"), tuple(map(Decision, range(4), choices)),
+        (SharedAddress("203.0.113.7", NAMES[:2], 3, 1),), 1, (12,),
+    )  # fmt: skip
     presence = Presence(
         host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (room,),
         (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2, 1,
         digest("golden", b"checkpoint"), (fetch,), (chunk,), 1, digest("golden", b"other table"), 1,
+        (status,),
     )  # fmt: skip
     entries = Entry.of(members[0]), Entry(members[3].identity, "Pia", guest=1)
     records: dict[str, msgspec.Struct] = {
@@ -462,6 +478,7 @@ def admission() -> list[Golden]:
         "consent": consent,
         "signed-request": request,
         "answer": answer,
+        "cluster-status": status,
         "roster": Roster(entries, (Entry.of(members[2]),), bytes(range(16)), 1, removed),
     }
     return [

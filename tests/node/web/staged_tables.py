@@ -67,7 +67,7 @@ STAGED_NODE_JS = """(() => {
   const fetchFile = fetch;
   window.fetch = async (url, { method, body } = {}) => {
     if (!String(url).includes("/api/")) return fetchFile(url);
-    if (method === "POST") posted.push([url.replace("/api/v1/", ""), JSON.parse(body ?? "{}")]);
+    if (method === "POST") posted.push([url.split("/api/v1/")[1], JSON.parse(body ?? "{}")]);
     return Response.json({ error: "" });
   };
   window.vibrations = [];
