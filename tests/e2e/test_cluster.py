@@ -82,7 +82,7 @@ def accepts(cluster: Cluster, node: int, code: str) -> bool:
     try:
         trio.run(Browser().fetch, cluster.nodes[node].code[0], "GET", f"app?invite={code}")
     except RefusedError as error:
-        if error.code != "needs_link":
+        if error.code != "status 403":
             raise
         return False
     return True

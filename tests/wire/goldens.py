@@ -413,6 +413,17 @@ def frames() -> list[Golden]:
     return [_message(frame_type, message) for frame_type, message in messages.items()]
 
 
+def _cluster_status(terms: Terms, removed: Entry) -> ClusterStatus:
+    choices = (
+        PublicLink("https://craps.example.org", SECRET), NextTerms(terms), Removal(removed, 1),
+        AddressRule("203.0.113.7", "blocked"),
+    )  # fmt: skip
+    return ClusterStatus(
+        digest("golden", b"proof"), tuple(map(Decision, range(4), choices)),
+        (SharedAddress("203.0.113.7", NAMES[:2], 3, 1),), 1, (12,),
+    )  # fmt: skip
+
+
 def admission() -> list[Golden]:
     """Return a presence with every optional field, each record in it, and a roster."""
     example = example_table()
@@ -435,14 +446,7 @@ def admission() -> list[Golden]:
     answer = Answer(1, 3, "the table is full", (example.contact,), "join_lobby_full", ("Ann",), 4)
     origin = Origin(example.chain_id, HEIGHT, example.block, NAMES[:2])
     fetch, chunk = Fetch(example.chain_id, 131_072), Chunk(Fetch(example.block, 0), b"a part")
-    choices = (
-        PublicLink("https://craps.example.org", SECRET), NextTerms(terms),
-        Removal(Entry.of(members[2]), 1), AddressRule("203.0.113.7", "blocked"),
-    )  # fmt: skip
-    status = ClusterStatus(
-        digest("golden", b"proof"), tuple(map(Decision, range(4), choices)),
-        (SharedAddress("203.0.113.7", NAMES[:2], 3, 1),), 1, (12,),
-    )  # fmt: skip
+    status = _cluster_status(terms, Entry.of(members[2]))
     presence = Presence(
         host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (room,),
         (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2, 1,
