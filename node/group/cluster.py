@@ -135,10 +135,8 @@ class Cluster:
         yield from (Removal(e, 0) for e in old.removed if not new.is_removed(e.identity))
         yield from (Removal(e, 1) for e in new.removed if not old.is_removed(e.identity))
 
-    def applied_to(self, roster: Roster, own_identity: bytes) -> Roster:
-        """Return the roster with the shared link and removals."""
-        if self.code not in {b"", roster.public_salt}:
-            roster = roster.reset_links(self.code)
+    def with_removals(self, roster: Roster, own_identity: bytes) -> Roster:
+        """Return the roster with the shared removals."""
         for choice in self.choices(Removal):
             entry = choice.entry
             if not choice.is_removed:

@@ -208,7 +208,10 @@ class OpenGroup:
     def _apply_decisions(self, cluster: Cluster) -> None:
         for rule in cluster.choices(AddressRule):
             self.desk.addresses.set_state(rule.address, rule.state)
-        self._set_links(cluster.applied_to(self.roster, self.identity))
+        roster = cluster.with_removals(self.roster, self.identity)
+        if cluster.code not in {b"", roster.public_salt, self._own_phone_secret}:
+            roster = roster.reset_links(cluster.code)  # The invite admits phones too.
+        self._set_links(roster)
 
     def note_quorum(self, *, has_quorum: bool) -> None:
         """Update `quorum_lost_ms`."""
@@ -293,6 +296,10 @@ class OpenGroup:
             return self.secret
         if self.cluster is not None and self.cluster.code:
             return self.cluster.code
+        return self._own_phone_secret
+
+    @property
+    def _own_phone_secret(self) -> bytes:
         return self.player.keys.invite_secret(self.id, b"public" + self.roster.public_salt)
 
     @property

@@ -283,6 +283,7 @@ class OtherTables:
         # A table that has never started may wait for this very founder.
         has_started = runtime.progress[0] > runtime.table.descriptor.start_height
         is_awaited = not has_started and runtime.table.slot_of(peer.link.peer) is not None
+        is_awaited |= self._group.enrolls(peer.presence) and self._completes_quorum(peer)
         if own.is_live or (is_awaited and not runtime.is_suspended):
             members = enumerate(runtime.replica.final.membership.members)
             online = sorted(member.nickname for slot, member in members if runtime.mesh.is_up(slot))
@@ -296,6 +297,15 @@ class OtherTables:
             dealers=() if runtime.halted or runtime.replica.player is None else own.dealers,
             is_finished=int(own.is_finished), welcomes=int(is_coming and not is_leaving),
         )  # fmt: skip
+
+    def _completes_quorum(self, peer: Peer) -> bool:
+        """Return True if this table could play if the peer came to it."""
+        runtime, membership = self._runtime, self._runtime.replica.final.membership
+        voting = sum(
+            runtime.mesh.is_up(slot) or membership.identity_of(slot) == peer.link.peer
+            for slot in membership.validator_slots
+        )
+        return not membership.has_ended and voting >= runtime.replica.validators.q
 
     # The move.
 

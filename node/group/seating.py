@@ -301,7 +301,6 @@ class HostedLobby(Place):
     @override
     def _update(self, situation: Situation) -> None:
         group, venue, screen = self.group, self.venue(), self._screen()
-        group.note_quorum(has_quorum=True)
         # A player who has named no number of seats has not agreed to whoever fills the lobby.
         starts_when_full = self._plan.seats < MEMBERS_MAX or group.player.confirms
         is_full = self._lobby.click is None and len(screen.computers) >= self._plan.seats

@@ -750,7 +750,6 @@ class TablePlace(Place):
         is_stopped = self._is_stopped
         self.next_game = self._describe(situation) if is_stopped else NextGameView()
         if (unattended := self._unattended) is not None:
-            self.group.note_quorum(has_quorum=unattended.has_quorum)
             press, must_confirm = (
                 partial(self._press, is_proposal=True),
                 self.agreement.must_confirm,

@@ -69,9 +69,20 @@ class UnattendedTable:
         return self._due_ms is not None
 
     @property
+    def _outsiders(self) -> int:
+        """How many nodes of the cluster are linked to this one, and not at its table."""
+        heard = self._group.peers.heard().values()
+        return sum(not peer.is_member and self._group.enrolls(status) for peer, status in heard)
+
+    @property
     def _founders_needed(self) -> int:
+        """A quorum of the table's computers. Outsiders count, because they will join the game.
+
+        They could count for both sides of a partition, so it also takes a majority.
+        """
         membership = self._membership
-        return quorum(sum(not membership.is_removed(slot) for slot in membership.computer_slots))
+        count = sum(not membership.is_removed(slot) for slot in membership.computer_slots)
+        return max(quorum(count) - self._outsiders, count // 2 + 1)
 
     @property
     def has_quorum(self) -> bool:
@@ -94,7 +105,7 @@ class UnattendedTable:
                 abandonment.observe(
                     runtime.progress[1], monotonic_ms(),
                     has_player=self.has_player or any(status.has_player for status in others),
-                    is_held=bool(runtime.replica.final.game.pause.manual) or not self.has_quorum,
+                    is_held=self._is_paused_by_operator or not self.has_quorum,
                 )  # fmt: skip
                 motions = self._motions_of_others()
                 if abandonment.is_abandoned(monotonic_ms()) and self._may_approve(EndGame()):
@@ -104,6 +115,12 @@ class UnattendedTable:
                     with unless_results_are_lost():
                         await runtime.submit(tuple(dict.fromkeys(motions)))
                 await wait_for_tick()
+
+    @property
+    def _is_paused_by_operator(self) -> bool:
+        slot = self._runtime.replica.final.game.pause.paused_by
+        own = {self._group.identity, *self._present()}
+        return slot is not None and self._membership.identity_of(slot) in own
 
     @property
     def _approvals(self) -> list[Approval]:
@@ -135,8 +152,7 @@ class UnattendedTable:
             return None
         others = (status for peer in self._present().values() for status in peer.cluster)
         waits_ms = [1_000 * seconds for status in others for seconds in status.starts_in]
-        heard = self._group.peers.heard().values()
-        if any(not peer.is_member and self._group.enrolls(presence) for peer, presence in heard):
+        if self._outsiders:
             waits_ms.append(auto_start.COUNTDOWN_MS)
         return Occasion(
             phones=phones, is_podium=True, is_automatic=True, is_wanted=is_finished,
@@ -151,6 +167,8 @@ class UnattendedTable:
     def step(self, lobby: Lobby, terms: Terms, press: Press, *, must_confirm: bool) -> None:
         """Join the cluster's other table, or keep the node's agreement to the next game current."""
         group, present = self._group, self._present()
+        # A node that is alone may have lost the disk on which it knew the others.
+        group.note_quorum(has_quorum=self.has_quorum and bool(present))
         members = (Entry.of(presence.sender.member) for presence in present.values())
         group.set_roster(group.roster.approve(e for e in members if not group.roster.knows(e)))
         heard = group.peers.presences()

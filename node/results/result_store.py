@@ -275,7 +275,10 @@ class ResultStore:
             held = self._tables.pop(chain_id)
             moved.update(each.id for each in held)
             for path in {*self._loaded.pop(chain_id, ()), *map(self._path, held)}:
-                system.replace(path, directory / path.name)
+                if (directory / path.name).exists():  # A peer has sent this result back.
+                    system.remove(path)
+                else:
+                    system.replace(path, directory / path.name)
         system.sync_directory(directory)
         self._set_labels(choices=tuple(each for each in self.labels.choices if each not in moved))
 

@@ -14,9 +14,10 @@ from netsim.tiers.node.live_protocol import RefusedError
 from node.control.control_socket import query_node
 from node.control.requests import DecideAddress, GetView, LetBack, RemovePlayer, ResetInvite
 from node.errors import OperatorError
+from node.storage.player import unlock_keys
 from node.views.table import TableView
 from tests.harness.crowd_phones import Guest
-from tests.harness.unattended import Cluster, play_to_the_end, take_seat
+from tests.harness.unattended import NO_COUNTDOWN, Cluster, play_to_the_end, take_seat
 from tests.node.processes import TIMEOUT_SECONDS, run_checked, wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.extended]
@@ -24,12 +25,14 @@ pytestmark = [pytest.mark.process, pytest.mark.extended]
 URL = "https://127.0.0.1:9"
 """No proxy listens there. The phones use each node's own port."""
 ALL = range(4)
+WAITS_MS = NO_COUNTDOWN | {"unattended.EMPTY_MS": 3_600_000}
+"""No game is abandoned while a slow machine restarts a node."""
 
 
 @pytest.fixture
 def cluster(tmp_path: Path) -> Iterator[Cluster]:
     with ExitStack() as stack:
-        nodes = Cluster(stack, tmp_path, URL)
+        nodes = Cluster(stack, tmp_path, URL, waits_ms=WAITS_MS)
         for number in ALL:
             nodes.start(number)
         wait_for_votes(nodes, *ALL)
@@ -92,7 +95,7 @@ def test_matches_go_on_without_the_host_which_gets_its_vote_back(cluster: Cluste
     assert len({server.code[1] for server in cluster.nodes.values()}) == 1
     first = as_visitor(cluster, 0, 1, finishes=False)
     cluster.kill(0)
-    assert as_visitor(cluster, 1, 2)["chain"] == first["chain"]
+    assert as_visitor(cluster, 1, 1)["chain"] == first["chain"]
     second, third = as_visitor(cluster, 2, 3), as_visitor(cluster, 3, 4)
     assert len({view["chain"] for view in (first, second, third)}) == 3
     assert third["has_one_operator"]
@@ -101,7 +104,7 @@ def test_matches_go_on_without_the_host_which_gets_its_vote_back(cluster: Cluste
     as_visitor(cluster, 0, 5)
     wait_until(lambda: [view.ended for view in views(cluster, *ALL)] == [True] * 4)
     cluster.kill(0)
-    assert as_visitor(cluster, 1, 6)["table"] == "Sunday"
+    assert as_visitor(cluster, 1, 6, finishes=False)["table"] == "Sunday"
 
 
 def test_no_match_starts_without_a_quorum_and_the_nodes_say_so(cluster: Cluster) -> None:
@@ -113,8 +116,53 @@ def test_no_match_starts_without_a_quorum_and_the_nodes_say_so(cluster: Cluster)
     for view in views(cluster, 2, 3):
         assert (view.chain, view.next_game.phone_start) == (first["chain"], None)
     cluster.start(1)
-    assert as_visitor(cluster, 2, 2)["chain"] != first["chain"]
+    assert as_visitor(cluster, 2, 2, finishes=False)["chain"] != first["chain"]
     wait_for_votes(cluster, 1, 2, 3)
+
+
+def test_returning_node_makes_up_for_one_of_the_three_that_have_gone_on(cluster: Cluster) -> None:
+    as_visitor(cluster, 1, 1)
+    cluster.kill(3)
+    last = as_visitor(cluster, 1, 2)
+    wait_until(lambda: [view.ended for view in views(cluster, 0, 1, 2)] == [True] * 3)
+    cluster.kill(0)
+    cluster.start(3)
+    wait_for_votes(cluster, 1, 2, 3)
+    assert as_visitor(cluster, 3, 3, finishes=False)["chain"] != last["chain"]
+
+
+def test_founder_that_crashed_before_it_stored_the_table_completes_its_quorum(
+    cluster: Cluster,
+) -> None:
+    as_visitor(cluster, 1, 1)
+    wait_until(lambda: [view.ended for view in views(cluster, *ALL)] == [True] * 4)
+    # The lowest key drafts the table, and the others get it from there.
+    victim = max(ALL, key=lambda n: unlock_keys(cluster.data_dir(n)).identity.public_key)
+    killed, *others = (number for number in ALL if number != victim)
+    (tables := cluster.data_dir(victim).tables_root).rename(aside := tables.with_name("aside"))
+    tables.touch()
+    second = as_visitor(cluster, others[0], 2, finishes=False)
+    cluster.kill(victim)
+    cluster.kill(killed)
+    tables.unlink()
+    aside.rename(tables)
+    cluster.start(victim)
+    wait_for_votes(cluster, victim, *others)
+    assert as_visitor(cluster, victim, 3, finishes=False)["chain"] == second["chain"]
+
+
+def test_host_that_knows_no_other_node_is_unhealthy(tmp_path: Path) -> None:
+    with ExitStack() as stack:
+        cluster = Cluster(stack, tmp_path, URL)
+        link = cluster.start(0).link
+        as_visitor(cluster, 0, 1)
+        assert "quorum" in cluster.health(0)
+        cluster.kill(0)
+        (decisions,) = cluster.data_dir(0).results.glob("*.cluster")
+        decisions.unlink()
+        assert cluster.start(0).link == link
+        cluster.start(1)
+        wait_for_votes(cluster, 0, 1)
 
 
 def test_decisions_at_one_node_take_effect_at_all_also_at_one_that_was_down(

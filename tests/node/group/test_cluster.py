@@ -58,7 +58,7 @@ def test_decisions_made_apart_all_count_in_any_order_and_after_a_restart(tmp_pat
         for other in order:
             node(tmp_path / str(number)).merge(other.decisions)
         cluster = node(tmp_path / str(number))
-        roster = cluster.applied_to(Roster(), ANN.identity)
+        roster = cluster.with_removals(Roster(), ANN.identity)
         assert (cluster.code, cluster.terms, roster.removed) == (NEW_CODE, TERMS, (PIA,))
         assert [*cluster.choices(AddressRule)] == [AddressRule("192.0.2.1", "blocked")]
 
@@ -69,7 +69,7 @@ def test_later_decision_wins_although_its_clock_is_behind(tmp_path: Path) -> Non
     behind.merge(ahead.decisions)
     change(behind, without_pia, Roster(), 1_000)
     assert ahead.merge(behind.decisions)
-    assert ahead.applied_to(without_pia, ANN.identity).removed == ()
+    assert ahead.with_removals(without_pia, ANN.identity).removed == ()
     assert not behind.merge(ahead.decisions)
 
 

@@ -35,7 +35,7 @@ ATTEMPTS_JS = """{
   const realFetch = fetch;
   window.attempts = [];
   window.fetch = (url, options) => {
-    if (url.startsWith("main.")) attempts.push(options.signal);
+    if (String(url).includes("/main.")) attempts.push(options.signal);
     return realFetch(url, options);
   };
 }"""
