@@ -7,6 +7,7 @@ authenticates.
 
 import enum
 import functools
+from collections.abc import Iterable
 from typing import Annotated, NewType, TypeAlias
 
 import msgspec
@@ -352,6 +353,17 @@ class RevealPaths(Record, frozen=True):
     paths: Annotated[tuple[tuple[Bytes32, ...], ...], msgspec.Meta(max_length=128)]
 
 
+GUEST_BATCH_BYTES_MAX = 4 << 10
+"""Maximum size of a frame with a `GuestBatch`. It fits 12 of the largest actions, or 45 taps."""
+_GUEST_BATCH_HEAD_BYTES = 4  # the frame type, and the heads of two arrays
+
+
+class GuestBatch(Record, frozen=True):
+    """Signed actions of guests, which the sender relays for them."""
+
+    actions: Annotated[tuple[ActionBytes, ...], msgspec.Meta(min_length=1, max_length=64)]
+
+
 class FrameType(enum.IntEnum):
     """The first byte of every frame.
 
@@ -371,6 +383,7 @@ class FrameType(enum.IntEnum):
     GET_BLOCKS = 20
     BLOCKS = 21
     GET_REVEAL = 22
+    GUEST_BATCH = 23
     SYSTEM_ITEMS = 25
     REVEAL_PATHS = 26
     GET_STATE = 27
@@ -391,6 +404,7 @@ Message: TypeAlias = (
     | GetBlocks
     | Blocks
     | GetReveal
+    | GuestBatch
     | SystemItems
     | RevealPaths
     | GetState
@@ -409,6 +423,7 @@ RECORD_TYPES: dict[FrameType, type[Record]] = {
     FrameType.GET_BLOCKS: GetBlocks,
     FrameType.BLOCKS: Blocks,
     FrameType.GET_REVEAL: GetReveal,
+    FrameType.GUEST_BATCH: GuestBatch,
     FrameType.SYSTEM_ITEMS: SystemItems,
     FrameType.REVEAL_PATHS: RevealPaths,
     FrameType.GET_STATE: GetState,
@@ -432,6 +447,8 @@ def parse_frame(frame: bytes) -> tuple[FrameType, Message]:
     frame_type = _FRAME_TYPES.get(frame[0])
     if frame_type is None:
         raise DecodeError(f"unknown frame type {frame[0]}")
+    if frame_type is FrameType.GUEST_BATCH and len(frame) > GUEST_BATCH_BYTES_MAX:
+        raise DecodeError(f"a batch of {len(frame)} bytes; the limit is {GUEST_BATCH_BYTES_MAX}")
     if frame_type in ENVELOPE_TYPES:
         return frame_type, parse_envelope(frame[1:])
     record = RECORD_TYPES.get(frame_type)
@@ -443,6 +460,31 @@ def parse_frame(frame: bytes) -> tuple[FrameType, Message]:
 def frame(frame_type: FrameType, body: "Record | bytes") -> bytes:
     """Return the frame for `body`. A body that is already encoded is used unchanged."""
     return bytes((frame_type,)) + (body if isinstance(body, bytes) else encode(body))
+
+
+def guest_batches(envelopes: Iterable[bytes]) -> list[bytes]:
+    """Return as few GUEST_BATCH frames as hold these signed actions of guests, in order."""
+    batches: list[list[bytes]] = []
+    room = 0
+    for envelope in envelopes:
+        size = len(encode(envelope))
+        if size > room:
+            batches.append([])
+            room = GUEST_BATCH_BYTES_MAX - _GUEST_BATCH_HEAD_BYTES
+        batches[-1].append(envelope)
+        room -= size
+    return [frame(FrameType.GUEST_BATCH, GuestBatch(tuple(batch))) for batch in batches]
+
+
+def gossiped_actions(data: bytes) -> tuple[bytes, ...]:
+    """Return the signed actions in an ACTION or GUEST_BATCH frame, and none for other frames.
+
+    Raises:
+        DecodeError: The frame is a malformed GUEST_BATCH.
+    """
+    if data.startswith(bytes((FrameType.GUEST_BATCH,))):
+        return decode_as(data[1:], GuestBatch).actions
+    return (data[1:],) if data.startswith(bytes((FrameType.ACTION,))) else ()
 
 
 def block_hash(header: bytes) -> BlockHash:

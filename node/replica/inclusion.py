@@ -9,13 +9,12 @@ without it. Keeping a player out then stops the dice, and the players can contin
 import msgspec
 
 from consensus.protocol.effects import Now, Send
-from consensus.protocol.messages import FrameType, frame
 from consensus.simplex.engine import Engine
 from node.game.operations import Roll, Tick
 from node.replica.block_space import required_actions
 from node.replica.effects import PeerId
-from node.replica.guest_budget import backlog_ms
-from node.replica.mempool import Action, Mempool
+from node.replica.guest_budget import GUESTS_PART_BYTES, backlog_ms
+from node.replica.mempool import Action, Mempool, gossip_frames
 from node.replica.state import ChainState
 
 PERIOD_MS_MIN = 300
@@ -112,15 +111,21 @@ class InclusionList:
         self._long_wait_ms = None if oldest_ms is None else oldest_ms + _patience_ms(final)
 
     def _relay(self, tip: ChainState, delta_ms: int) -> list[Send[PeerId]]:
-        """Broadcast, once, each action from an earlier review that no notarized block has."""
-        sends: list[Send[PeerId]] = []
+        """Broadcast, once, each action from an earlier review that no notarized block has.
+
+        Guests' actions beyond their part of one block wait for the next period. A hall's backlog
+        would otherwise fill the links, ahead of this node's votes.
+        """
+        actions, room = [], GUESTS_PART_BYTES
         for entry in self._entries.values():
-            if self._now_ms < entry.since_ms + RELAY_DELTAS * delta_ms:
+            size = entry.action.size if tip.membership.members[entry.action.player].guest else 0
+            if self._now_ms < entry.since_ms + RELAY_DELTAS * delta_ms or size > room:
                 self.deadline_ms = self._now_ms + self._period_ms
             elif not entry.is_relayed and _is_missing(entry.action, tip):
                 entry.is_relayed = True
-                sends.append(Send(None, frame(FrameType.ACTION, entry.action.envelope)))
-        return sends
+                actions.append(entry.action)
+                room -= size
+        return [Send(None, data) for data in gossip_frames(actions, tip.membership)]
 
     def is_overdue_after(self, state: ChainState, called_ms: int, clock_ms: int) -> bool:
         """Return True if the state after a block lacks an action that was overdue at `called_ms`.

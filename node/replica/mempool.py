@@ -20,7 +20,7 @@ from consensus.crypto.signing import (
     verify_envelope,
 )
 from consensus.encoding import DecodeError, Record, decode_as, encode, encode_array, encode_cached
-from consensus.protocol.messages import ACTION_BYTES_MAX
+from consensus.protocol.messages import ACTION_BYTES_MAX, FrameType, frame, guest_batches
 from node.game.operations import Operation, total_weight
 from node.game.players import Account
 from node.replica.guest_budget import (
@@ -144,15 +144,22 @@ class Mempool:
             return "action has an invalid signature"
         return action
 
-    def add_from_peer(self, parsed: Envelope, envelope: bytes, roster: Membership) -> str | None:
-        """Add an action received by gossip. Return an error message if the sender is at fault.
+    def add_from_peer(self, envelopes: Iterable[bytes], roster: Membership) -> str | None:
+        """Add actions received by gossip. Stop with an error message if the sender is at fault.
 
         Old, duplicate and far-ahead actions are dropped silently, because honest peers send them
         too. So are actions by members whose admission this node has not finalized yet.
         """
-        if envelope in self._by_envelope or roster.slot_of(parsed.kid) is None:
-            return None
+        for envelope in envelopes:
+            if envelope not in self._by_envelope and (fault := self._add_gossip(envelope, roster)):
+                return fault
+        return None
+
+    def _add_gossip(self, envelope: bytes, roster: Membership) -> str | None:
         try:
+            parsed = parse_envelope(envelope)
+            if roster.slot_of(parsed.kid) is None:
+                return None
             action = self._decode(parsed, envelope, roster)
         except DecodeError as error:
             return f"malformed action: {error}"
@@ -257,6 +264,17 @@ class Mempool:
 def actions_ahead_max(member: Member) -> int:
     """Return how many of a member's actions may wait in a mempool, or be in one block."""
     return GUEST_ACTIONS_AHEAD_MAX if member.guest else ACTIONS_AHEAD_MAX
+
+
+def gossip_frames(actions: Sequence[Action], roster: Membership) -> list[bytes]:
+    """Return the frames that pass actions on to a peer.
+
+    Guests' actions go in batches, which the peer does not charge to this node (PROTOCOL 8).
+    """
+    members = roster.members
+    of_computers = (action.envelope for action in actions if not members[action.player].guest)
+    of_guests = (action.envelope for action in actions if members[action.player].guest)
+    return [*(frame(FrameType.ACTION, each) for each in of_computers), *guest_batches(of_guests)]
 
 
 def sign_action(

@@ -8,15 +8,19 @@ postponed and handled later in order. An honest peer that is catching up is thus
 Each validator has its own budget. All other peers share one, because their number says nothing
 about how many of them are honest. They take turns by start-time fair queuing: the peer that has
 recently caused the least work is served first.
+
+A node must relay guests' actions, however many a cheater invents, so it is not charged for them.
+They wait in queues of their own, where they delay no other frame, and use one budget for all
+guests. The peers that relay them take turns in the same way.
 """
 
 from collections import deque
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
 from itertools import chain
 from typing import TypeAlias
 
 from consensus.crypto.signing import PublicKey, Verify
-from consensus.protocol.messages import FrameType
+from consensus.protocol.messages import GUEST_BATCH_BYTES_MAX, FrameType
 from consensus.protocol.validators import faults_tolerated
 from consensus.simplex.chain import LoadBlock
 from node.replica.effects import PeerId
@@ -36,6 +40,8 @@ STATE_KIB_US = 40
 """CPU cost, in microseconds, of building 1 KiB of a state sync response (leaves, Merkle paths)."""
 MALFORMED_KIB_US = 40
 """Worst-case cost of rejecting 1 KiB of malformed data."""
+BATCHED_US = 10
+"""Cost of each action in a batch, without its signature: decoding it and finding it known."""
 EXECUTION_US, MEMBER_US, ACTION_US, OPERATION_US = 500, 1, 100, 16
 """Cost of executing a block, plus that for each member of the table, action and operation."""
 
@@ -47,11 +53,18 @@ Network and disk overhead is not included, because it cannot be measured per mes
 FOLLOWERS_TIME_DIVISOR = 4
 """Limits all non-validator peers together to a quarter of a node's processing time.
 
-That is enough for about 1,000 actions per second. Byzantine validators may use another third of the
-time (`COALITION_TIME_DIVISOR`), which leaves 5/12 for other work.
+That is enough for about 1,000 actions per second.
 """
-FOLLOWER_CREDIT_US = 50_000
-"""CPU time for which a previously idle non-validator is served ahead of busy non-validators.
+GUESTS_TIME_DIVISOR = 4
+"""Limits all relayed actions of guests together to a quarter of a node's processing time.
+
+That is enough for about 1,300 taps per second, twice what the guests may add to the chain. With the
+two limits above, it leaves at least a sixth of the time for other work.
+"""
+GUESTS_PAUSE_MS = 20
+"""How long the used-up budget of the guests refills before its timer fires, which saves steps."""
+IDLE_CREDIT_US = 50_000
+"""CPU time for which a previously idle peer is served ahead of busy peers that share its budget.
 
 Once that peer's frames have used this much time, it takes turns with the busy peers.
 """
@@ -69,15 +82,21 @@ POSTPONED_FRAMES_MAX = 256
 Further frames are dropped. The limit is never reached if the runtime stops reading from such a
 peer.
 """
+RELAYED_FRAMES_MAX = 1_024
+"""The most batches of guests' actions that are queued for one peer, which is 4 MiB.
 
+That is twice the taps that a full hall may have waiting. Further batches are dropped.
+"""
+
+_GUEST_BATCH = bytes((FrameType.GUEST_BATCH,))
 _SYNC_REQUESTS = frozenset(
     bytes((kind,)) for kind in (FrameType.GET_BLOCKS, FrameType.GET_ANCHOR, FrameType.GET_STATE)
 )
 """Frame types of the requests that are expensive to answer. An honest peer repeats such a request
 only after giving up on the previous one.
 """
-_FOLLOWERS = -1
-"""Key of the budget that all non-validators share. The key of a validator's budget is its slot."""
+_FOLLOWERS, _GUESTS = -1, -2
+"""Keys of the budgets of all non-validators and all guests. That of a validator is its slot."""
 
 Frames: TypeAlias = Sequence[tuple[PeerId, bytes]]
 
@@ -99,6 +118,28 @@ class Stopwatch:
         return max(estimate_us, (self.read_ns() - since_ns) // 1_000)
 
 
+class _Turns:
+    """Start-time fair queuing among the peers that share a budget."""
+
+    def __init__(self) -> None:
+        self._used_us: dict[int, int] = {}  # each peer's finish tag
+        self._turn_us = 0  # the virtual time
+
+    def charge(self, peer: int, work_us: int) -> None:
+        """Count work done for `peer`, which gives other peers priority over it."""
+        start_us = max(self._used_us.get(peer, 0), self._turn_us - IDLE_CREDIT_US)
+        self._turn_us = max(self._turn_us, start_us)
+        self._used_us[peer] = start_us + work_us
+
+    def pop(self, queues: dict[int, deque[bytes]], due: Iterable[int]) -> tuple[PeerId, bytes]:
+        """Remove the next frame of the peer in `due` whose turn it is, and its queue if empty."""
+        peer = min(due, key=lambda candidate: self._used_us.get(candidate, 0))
+        frame = queues[peer].popleft()
+        if not queues[peer]:
+            del queues[peer]
+        return PeerId(peer), frame
+
+
 class PeerBudget:
     """Charges each peer for the work that it causes, and postpones peers that are over budget."""
 
@@ -108,16 +149,16 @@ class PeerBudget:
         self._verify = verify
         self._load_block = load_block
         # account -> monotonic time until which its budget is spent
-        self._spent_until_us: dict[int, int] = {_FOLLOWERS: 0}
-        # Fair queuing of non-validators: each one's finish tag, and the virtual time.
-        self._used_us: dict[int, int] = {}
-        self._turn_us = 0
+        self._spent_until_us: dict[int, int] = {_FOLLOWERS: 0, _GUESTS: 0}
+        self._followers, self._relayers = _Turns(), _Turns()
         self._served_ms: dict[int, int] = {}  # peer -> time of its last handled frame
         self.set_validators(())
         self.total_us = 0
         """Total estimated cost of all work so far, for all peers."""
         self.postponed: dict[int, deque[bytes]] = {}
         """The postponed frames of each peer that has exceeded its budget."""
+        self.relayed: dict[int, deque[bytes]] = {}
+        """The batches of guests' actions that wait for the guests' budget, by sender."""
 
     def verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
         """Verify a signature and record the cost."""
@@ -135,6 +176,10 @@ class PeerBudget:
     def charge_blocks(self, count: int) -> None:
         """Record the cost of serving `count` blocks to a peer."""
         self.total_us += count * BLOCK_US
+
+    def charge_batch(self, count: int) -> None:
+        """Record the cost of looking at `count` actions in a batch."""
+        self.total_us += count * BATCHED_US
 
     def charge_execution(self, members: int, weights: Sequence[int]) -> None:
         """Record the cost of building or executing a block whose actions have these weights."""
@@ -158,12 +203,8 @@ class PeerBudget:
         """
         work_us = message_us(frame)
         self.total_us += work_us
-        if not self._is_responding(peer, now_ms):
-            return
-        if peer in self._validators:
-            self._spent_until_us[peer] += work_us * self._cost_multiplier
-        else:
-            self._charge_follower(peer, work_us, now_ms)
+        if self._is_responding(peer, now_ms):
+            self._charge_peer(peer, work_us, now_ms)
 
     def _is_responding(self, peer: int, now_ms: int) -> bool:
         """Return True if a frame from `peer` was handled in the millisecond `now_ms`.
@@ -183,41 +224,55 @@ class PeerBudget:
             self._spent_until_us.setdefault(slot, 0)
 
     def schedule(self, batch: Frames, now_ms: int) -> Iterator[tuple[PeerId, bytes]]:
-        """Yield the frames that may be handled now, previously postponed frames first.
+        """Yield the frames that may be handled now: postponed ones, new ones, then guests' actions.
 
-        The work that the caller does before it requests the next frame is charged to the sender.
-        The charge comes afterwards, so a budget can be overdrawn by one message.
+        The work that the caller does before it requests the next frame is charged to the sender, or
+        to the guests. The charge comes afterwards, so a budget can be overdrawn by one message.
         """
-        now_us, spent_until_us = now_ms * 1_000, self._spent_until_us
+        now_us = now_ms * 1_000
         for peer, frame in chain(self._release(now_us), batch) if self.postponed else batch:
-            is_validator = peer in self._validators
-            if spent_until_us[peer if is_validator else _FOLLOWERS] > now_us:
+            is_relayed = frame.startswith(_GUEST_BATCH) and len(frame) <= GUEST_BATCH_BYTES_MAX
+            if is_relayed and len(self.relayed.get(peer, ())) < RELAYED_FRAMES_MAX:
+                self.relayed.setdefault(peer, deque()).append(frame)
+            elif self._ready_us(peer) > now_us:
                 self._postpone(peer, frame)
                 continue
-            before_us, since_ns = self.total_us, self._stopwatch.read_ns()
-            self._served_ms[peer] = now_ms
-            yield peer, frame
-            self.total_us += message_us(frame)
-            estimate_us = self.total_us - before_us
-            work_us = self._stopwatch.elapsed_us(since_ns, estimate_us)
-            if work_us > MEASURED_US_MAX:
-                work_us = max(estimate_us, MEASURED_US_MAX)
-            if is_validator:
-                since_us = max(spent_until_us[peer], now_us - BURST_MS * 1_000)
-                spent_until_us[peer] = since_us + work_us * self._cost_multiplier
+            elif is_relayed:  # It is dropped. Reading must not be free, or a flood would never end.
+                self._charge_peer(peer, message_us(frame), now_ms)
             else:
-                self._charge_follower(peer, work_us, now_ms)
+                self._served_ms[peer] = now_ms
+                self._charge_peer(peer, (yield from self._measure(peer, frame)), now_ms)
+            self.total_us += message_us(frame)
+        while self.relayed and self._spent_until_us[_GUESTS] <= now_us:
+            peer, frame = self._relayers.pop(self.relayed, self.relayed)
+            self._charge_guests(peer, (yield from self._measure(peer, frame)), now_ms)
 
-    def _charge_follower(self, peer: int, work_us: int, now_ms: int) -> None:
-        """Charge work done for `peer`, a non-validator, to the budget that all such peers share.
+    def _measure(self, peer: PeerId, frame: bytes) -> Generator[tuple[PeerId, bytes], None, int]:
+        """Yield one frame, and return the microseconds to charge for receiving and handling it."""
+        before_us, since_ns = self.total_us, self._stopwatch.read_ns()
+        yield peer, frame
+        estimate_us = self.total_us - before_us + message_us(frame)
+        work_us = self._stopwatch.elapsed_us(since_ns, estimate_us)
+        return max(estimate_us, min(work_us, MEASURED_US_MAX))
 
-        The work also counts toward that peer's own usage, which gives other peers priority over it.
-        """
-        since_us = max(self._spent_until_us[_FOLLOWERS], (now_ms - BURST_MS) * 1_000)
-        self._spent_until_us[_FOLLOWERS] = since_us + work_us * FOLLOWERS_TIME_DIVISOR
-        start_us = max(self._used_us.get(peer, 0), self._turn_us - FOLLOWER_CREDIT_US)
-        self._turn_us = max(self._turn_us, start_us)
-        self._used_us[peer] = start_us + work_us
+    def _charge_peer(self, peer: int, work_us: int, now_ms: int) -> None:
+        """Charge work to a validator's own budget, or to the one that all other peers share."""
+        if peer in self._validators:
+            self._spend(peer, work_us * self._cost_multiplier, now_ms)
+        else:
+            self._spend(_FOLLOWERS, work_us * FOLLOWERS_TIME_DIVISOR, now_ms)
+            self._followers.charge(peer, work_us)
+
+    def _charge_guests(self, relayer: int, work_us: int, now_ms: int) -> None:
+        """Charge work to the guests' budget. All non-validators take one validator's turns."""
+        self._spend(_GUESTS, work_us * GUESTS_TIME_DIVISOR, now_ms)
+        if relayer not in self._validators:
+            work_us *= max(1, sum(peer not in self._validators for peer in self.relayed))
+        self._relayers.charge(relayer, work_us)
+
+    def _spend(self, account: int, duration_us: int, now_ms: int) -> None:
+        since_us = max(self._spent_until_us[account], (now_ms - BURST_MS) * 1_000)
+        self._spent_until_us[account] = since_us + duration_us
 
     def _postpone(self, peer: int, frame: bytes) -> None:
         """Queue a peer's frame for later handling, or drop it if that peer's queue is full.
@@ -236,18 +291,15 @@ class PeerBudget:
     def _release(self, now_us: int) -> Iterator[tuple[PeerId, bytes]]:
         """Remove and yield postponed frames for as long as their senders have budget left."""
         while due := [peer for peer in self.postponed if self._ready_us(peer) <= now_us]:
-            peer = min(due, key=lambda candidate: self._used_us.get(candidate, 0))
-            frame = self.postponed[peer].popleft()
-            if not self.postponed[peer]:
-                del self.postponed[peer]
-            yield PeerId(peer), frame
+            yield self._followers.pop(self.postponed, due)
 
     def _ready_us(self, peer: int) -> int:
         return self._spent_until_us[peer if peer in self._validators else _FOLLOWERS]
 
     @property
     def deadline_ms(self) -> int | None:
-        """Monotonic time at which the next postponed peer may be served, or None."""
-        if not self.postponed:
-            return None
-        return -(-min(map(self._ready_us, self.postponed)) // 1_000)
+        """Monotonic time at which the next waiting frame may be handled, or None."""
+        times_us = [*map(self._ready_us, self.postponed)]
+        if self.relayed:
+            times_us.append(self._spent_until_us[_GUESTS] + GUESTS_PAUSE_MS * 1_000)
+        return -(-min(times_us) // 1_000) if times_us else None

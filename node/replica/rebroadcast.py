@@ -1,11 +1,10 @@
 """Rebroadcast pending actions with exponential backoff (PROTOCOL 8)."""
 
 from consensus.protocol.effects import Now, Send
-from consensus.protocol.messages import FrameType, frame
 from consensus.protocol.timing import Timing
 from node.replica.block_space import select_actions
 from node.replica.effects import PeerId
-from node.replica.mempool import Mempool
+from node.replica.mempool import Mempool, gossip_frames
 from node.replica.state import ChainState
 
 RESEND_DELTAS = 8
@@ -36,7 +35,7 @@ class Rebroadcaster:
         broadcast.
         """
         actions = select_actions(self._mempool, tip, clock_ms)
-        return [Send(peer, frame(FrameType.ACTION, action.envelope)) for action in actions]
+        return [Send(peer, data) for data in gossip_frames(actions, tip.membership)]
 
     def rebroadcast(
         self, tip: ChainState, timing: Timing, now: Now, *, has_pending: bool

@@ -53,6 +53,7 @@ from consensus.protocol.messages import (
     GetBlocks,
     GetCert,
     GetState,
+    GuestBatch,
     Message,
     StateChunk,
     Status,
@@ -78,7 +79,7 @@ from node.replica.inclusion import InclusionList
 from node.replica.key_ring import EpochKeys, KeyRing
 from node.replica.loss_limit import LossLimit
 from node.replica.membership import Member, Membership, RenewEpoch, SetVote
-from node.replica.mempool import Action, AnyOperation, Mempool
+from node.replica.mempool import Action, AnyOperation, Mempool, gossip_frames
 from node.replica.outbox import Outbox
 from node.replica.peer_budget import PeerBudget, Stopwatch
 from node.replica.rebroadcast import Rebroadcaster
@@ -281,7 +282,8 @@ class Replica:
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         """Process frames from authenticated peers in order, and return the resulting effects.
 
-        Frames from a peer that has exceeded its work budget are postponed (PROTOCOL 8).
+        Frames from a peer that has exceeded its work budget are postponed. Guests' actions come
+        after all other frames, and wait for a budget of their own (PROTOCOL 8).
         """
         self._process_frames(batch, now)
         return self._step(now)
@@ -297,6 +299,8 @@ class Replica:
                 frame_type, message = decoded
                 if isinstance(message, GetBlocks):
                     self.budget.charge_blocks(message.count)
+                elif isinstance(message, GuestBatch):
+                    self.budget.charge_batch(len(message.actions))
                 fault = self._dispatch(sender, frame_type, message, data, now)
             if fault is not None:
                 self._effects.append(PeerFault(sender, fault))
@@ -313,10 +317,10 @@ class Replica:
 
     def forward(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
         """Keep and broadcast guests' actions, which `verify_action` must have accepted."""
-        for envelope in envelopes:
-            action = self._mempool.verify_and_add(envelope, self.final.membership, trusted=True)
-            if isinstance(action, Action):
-                self._effects.append(Send(None, frame(FrameType.ACTION, envelope)))
+        roster = self.final.membership
+        added = [self._mempool.verify_and_add(each, roster, trusted=True) for each in envelopes]
+        actions = [action for action in added if isinstance(action, Action)]
+        self._effects += [Send(None, data) for data in gossip_frames(actions, roster)]
         return self._step(now)
 
     def entropy(self, data: bytes, now: Now) -> list[ReplicaEffect]:
@@ -496,7 +500,9 @@ class Replica:
                 self._start_state_sync_if_behind()
         match message:
             case Envelope() if frame_type is FrameType.ACTION:
-                return self._mempool.add_from_peer(message, data[1:], self.final.membership)
+                return self._mempool.add_from_peer((data[1:],), self.final.membership)
+            case GuestBatch(actions):
+                return self._mempool.add_from_peer(actions, self.final.membership)
             case GetAnchor() | GetState():
                 response = self._transfer.serve(message, self._epoch.number)
                 self.budget.charge_state(response)
