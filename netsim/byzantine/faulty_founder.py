@@ -34,7 +34,10 @@ from node.results.summary import Result
 from node.storage.table_file import Table, is_accepted_by, sign_accept
 
 STOLEN_CHIPS = 500
-_WITHOUT_SHARES = FrameType.VOTE, FrameType.CERTIFICATE, FrameType.STATUS, FrameType.ACTION
+_WITHOUT_SHARES = (
+    FrameType.VOTE, FrameType.CERTIFICATE, FrameType.STATUS, FrameType.ACTION,
+    FrameType.GUEST_BATCH,
+)  # fmt: skip
 
 
 @dataclass(slots=True)

@@ -45,7 +45,8 @@ class LeaderAttack:
 
     def accepts(self, data: bytes) -> bool:
         """Return False for a received frame that the replica must not see."""
-        is_censored = self.fault.behavior == "censoring" and data[0] == FrameType.ACTION
+        is_action = data[0] in {FrameType.ACTION, FrameType.GUEST_BATCH}
+        is_censored = self.fault.behavior == "censoring" and is_action
         self.frames += is_censored
         return not is_censored
 

@@ -23,6 +23,7 @@ from consensus.protocol.messages import (
     GetCert,
     GetReveal,
     GetState,
+    GuestBatch,
     Header,
     Proposal,
     RevealPaths,
@@ -120,7 +121,7 @@ def _vote(adversary: Adversary, _to: int) -> Record | bytes:
     return adversary.vote(kind, view, digest(_JUNK_TAG, encode((view,))))[1:]
 
 
-def _action(adversary: Adversary, _to: int) -> Record | bytes:
+def _action(adversary: Adversary, _to: int) -> bytes:
     seq, chips = adversary.rng.randrange(2, SPREAD), adversary.rng.randrange(1, 2**40)
     return adversary.sign(Domain.ACTION, encode((seq, ((4, 0, 16, 0, chips, 0),))))
 
@@ -222,6 +223,7 @@ def _chunk(adversary: Adversary, _to: int) -> Record | bytes:
 JUNK_BUILDERS: Mapping[FrameType, Callable[[Adversary, int], Record | bytes]] = {
     FrameType.VOTE: _vote,
     FrameType.ACTION: _action,
+    FrameType.GUEST_BATCH: lambda adversary, to: GuestBatch((_action(adversary, to),)),
     FrameType.DEAL: _deal,
     FrameType.ACK: _ack,
     FrameType.REVEAL: _reveal,

@@ -1,10 +1,11 @@
 """Sybil attack in which one attacker invents phones, and floods the table with their actions.
 
-The attacker is a cheating validator, or else somebody with the QR code who uses the honest nodes'
+The attacker has the cheating validators, or else it has the QR code and uses the honest nodes'
 guest servers. Every action is legal. The attack is a series of waves, and the seed draws each
 wave's operations, tactics, pace and moment.
 """
 
+import itertools
 import random
 from collections.abc import Iterator, Sequence
 from typing import TypeAlias
@@ -12,7 +13,7 @@ from typing import TypeAlias
 import msgspec
 
 from consensus.crypto.signing import Signer
-from consensus.protocol.messages import FrameType, frame
+from consensus.protocol.messages import guest_batches
 from netsim.byzantine.scripted import CheatDriver
 from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.scenario import schema as s
@@ -40,6 +41,8 @@ LEADS_MS = (20, 40, 80, 160, 320, 640)
 """The choices for how long a wave starts before its moment. A party's flood passes in 100 ms."""
 OVERDUE_MS = 1_000
 """Once the automatic roll is this late, the attack counts as working, and goes on."""
+COPIES = 8
+"""How often the cheaters send each frame of a wave that repeats."""
 VARIANTS = 8
 """How many different lists of operations one wave signs."""
 
@@ -88,10 +91,11 @@ class PhoneFloodAttack:
     def __init__(
         self, fault: s.PhoneFlood, cluster: ReplicaCluster, cheats: CheatDriver, rng: random.Random
     ) -> None:
-        """Prepare the attack of the first `scripted` cheater, or else of a holder of the code."""
+        """Prepare the attack of the `scripted` cheaters, or else of a holder of the code."""
         self._fault, self._cluster, self._cheats, self._rng = fault, cluster, cheats, rng
         self._network = cluster.network
         self._cheater = next(iter(cheats.hosts), None)
+        self._senders_in_turn = itertools.cycle(cheats.hosts)
         self._phones: list[_Phone] = []
         self._shooter: _Phone | None = None
         self._omissions: list[s.Cheat] = []
@@ -274,6 +278,7 @@ class PhoneFloodAttack:
     def _send(self, actions: Sequence[Action], wave: _Wave) -> Script:
         """Send actions in batches, each to the nodes that the wave's tactics select."""
         rng, honest = self._rng, self._cluster.honest
+        copies = COPIES if "repeat" in wave.tactics else 1
         for first in range(0, len(actions), wave.batch_size):
             batch = actions[first : first + wave.batch_size]
             # An honest node shows an action of its guest to all others.
@@ -286,9 +291,9 @@ class PhoneFloodAttack:
             if others and "equivocate" in wave.tactics:
                 rival = rng.choice(others)
                 hosts = [host for host in hosts if host != rival]
-                yield from self._deliver_when_free(rival, self._conflicting(batch))
+                yield from self._deliver_when_free(rival, self._conflicting(batch), copies)
             for host in hosts:
-                yield from self._deliver_when_free(host, batch)
+                yield from self._deliver_when_free(host, batch, copies)
             yield
 
     def _conflicting(self, actions: Sequence[Action]) -> list[Action]:
@@ -301,22 +306,21 @@ class PhoneFloodAttack:
             if each.player in keys
         ]
 
-    def _deliver_when_free(self, host: int, actions: Sequence[Action]) -> Script:
+    def _deliver_when_free(self, host: int, actions: Sequence[Action], copies: int) -> Script:
         """Wait for the previous requests to be read, as the client of a guest server must."""
         while self._cheater is None and not self._is_free(host):
             yield
-        self._deliver(host, actions)
+        self._deliver(host, actions, copies)
 
-    def _deliver(self, host: int, actions: Sequence[Action]) -> None:
-        """Give actions to a node: as frames from the cheater, or else through its guest server."""
+    def _deliver(self, host: int, actions: Sequence[Action], copies: int = 1) -> None:
+        """Give actions to a node: as frames from the cheaters, or else through its guest server."""
         network, replica = self._network, self._cluster.replicas[host]
         network.trace.count("flood_actions", len(actions))
         if self._cheater is not None:
             network.trace.note_attack(network.now_ms, self._cheater)
         if self._cheater is not None and host != self._cheater:
-            for action in actions:
-                data = frame(FrameType.ACTION, action.envelope)
-                network.transmit(self._cheater, host, data, may_drop=False)
+            for data in guest_batches(action.envelope for action in actions) * copies:
+                network.transmit(next(self._senders_in_turn), host, data, may_drop=False)
             return
 
         def forward() -> None:

@@ -25,6 +25,7 @@ from consensus.protocol.messages import (
     StateChunk,
     VoteKind,
     frame,
+    gossiped_actions,
     parse_frame,
     parse_vote,
 )
@@ -34,6 +35,7 @@ from netsim.cluster.players import RandomPlayer, create_session
 from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import US_PER_MS, Window
 from netsim.scenario import schema as s
+from netsim.scenario.targets import COUNTED_AS
 from node.game.operations import Leave, Rebuy, SetPaused
 from node.replica.membership import Remove, RenewEpoch, ReportAbsent, SetLocked, SetVote
 from node.replica.mempool import AnyOperation
@@ -381,7 +383,7 @@ def kind_of(data: bytes) -> str:
     """
     if data[0] == FrameType.VOTE:
         return VoteKind(parse_vote(parse_envelope(data[1:]).payload).kind).name.lower()
-    frame_type = FrameType.PROPOSAL if data[0] == FrameType.DRAFT else FrameType(data[0])
+    frame_type = COUNTED_AS.get(FrameType(data[0]), FrameType(data[0]))
     return frame_type.name.lower().replace("_", "-")
 
 
@@ -408,7 +410,7 @@ def _actions_in(data: bytes) -> Sequence[bytes]:
     _, message = parse_frame(data)
     if isinstance(message, Draft | Proposal):
         return decode_as(message.body, Body).actions
-    return (data[1:],)
+    return gossiped_actions(data)
 
 
 def _targets(cheat: s.Cheat, peer: int) -> bool:

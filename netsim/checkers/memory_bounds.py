@@ -18,6 +18,7 @@ from node.replica.replica import Replica
 ACTIONS_MAX = 16
 """The most actions of one player that a mempool may hold (PROTOCOL 11.8)."""
 POSTPONED_FRAMES_MAX = 256
+RELAYED_BYTES_MAX = 4 << 20
 """The most frames that a node may hold back for a peer that has used up its work budget."""
 OPEN_BLOCKS_MAX = 64
 """The most blocks that a node may hold above its newest finalized block."""
@@ -73,14 +74,16 @@ def _measure_replica(replica: Replica, host_count: int) -> Measurements:
     validator_count, members = replica.validators.n, len(replica.final.membership.members)
     open_views = engine.view - engine.final.view
     postponed = map(len, replica.budget.postponed.values())
+    relayed = (sum(map(len, queue)) for queue in replica.budget.relayed.values())
     waiting = [len(actions) for actions in mempool._pending.values()]
     return [
         ("pending actions of one player", max(waiting, default=0), ACTIONS_MAX),
         ("actions in the mempool index", len(mempool._by_envelope), sum(waiting)),
         ("entries in the evidence pool", len(epoch.evidence.entries()), members),
         ("peers with a catch-up timestamp", len(replica._next_catch_up_ms), host_count),
-        ("work budgets", len(replica.budget._spent_until_us), host_count + 1),
+        ("work budgets", len(replica.budget._spent_until_us), host_count + 2),
         ("deferred frames of one peer", max(postponed, default=0), POSTPONED_FRAMES_MAX),
+        ("bytes of guests' actions from one peer", max(relayed, default=0), RELAYED_BYTES_MAX),
         ("linked peers", len(replica.linked), host_count),
         ("served snapshots", len(replica._transfer.server._served), STATES_SERVED),
         ("retained chain states", len(epoch.execution._states), 2 * open_views + 2),

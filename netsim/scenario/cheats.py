@@ -8,5 +8,6 @@ FounderCheat: TypeAlias = Literal[
     "hidden-settlement", "withheld-share", "forged-move",
 ]  # fmt: skip
 Tactic: TypeAlias = Literal[
-    "store", "call", "in-turn", "hold-dice", "equivocate", "show-some", "own-blocks", "silent"
-]
+    "store", "call", "in-turn", "hold-dice", "equivocate", "show-some", "own-blocks", "silent",
+    "repeat",
+]  # fmt: skip

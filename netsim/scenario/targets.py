@@ -25,12 +25,11 @@ An event counts once, at the moment when the first node reports it.
 """
 NODE_TIER_EVENTS = (*CLICKS, *(name for name in EVENTS if "Node tier only" in EVENTS[name]))
 NODE_TIER_ROLES = "host", "decider", "sender"
+COUNTED_AS = {FrameType.DRAFT: FrameType.PROPOSAL, FrameType.GUEST_BATCH: FrameType.ACTION}
+"""The frame types that scenarios select by the name of another type."""
 FRAME_KINDS = tuple(
     kind.name.lower().replace("_", "-")
     for kind in (*VoteKind, *sorted({*ENVELOPE_TYPES, *RECORD_TYPES}))
-    if kind is not FrameType.VOTE and kind is not FrameType.DRAFT
+    if not isinstance(kind, FrameType) or kind not in {FrameType.VOTE, *COUNTED_AS}
 )
-"""The message types that a `FrameCheat` fault can select with its key `frames`.
-
-A draft, the unsigned copy of a proposed block, counts as a proposal.
-"""
+"""The message types that a `FrameCheat` fault can select with its key `frames`."""

@@ -11,7 +11,7 @@ from contextlib import suppress
 from consensus.crypto.signing import Envelope
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Committed, Send
-from consensus.protocol.messages import Certificate, FrameType
+from consensus.protocol.messages import Certificate, FrameType, gossiped_actions
 from consensus.vss.reveal import RevealPayload
 from node.analysis.bet_delays import DelayTracker, delay_lines
 from node.analysis.run_summaries import node_reports
@@ -135,8 +135,9 @@ class _BetTimeline:
                     self._record_reveal(message, replica)
 
     def _record_action(self, frame: bytes) -> None:
-        if not self.lines and frame[:1] == bytes((FrameType.ACTION,)):
-            self._first_seen_ms.setdefault(frame[1:], self._ms)
+        with suppress(DecodeError):
+            for envelope in () if self.lines else gossiped_actions(frame):
+                self._first_seen_ms.setdefault(envelope, self._ms)
 
     def _add_line(self, text: str) -> None:
         self.lines.append(_line(self._ms, text))

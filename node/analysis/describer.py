@@ -14,6 +14,7 @@ from consensus.protocol.messages import (
     Draft,
     FrameType,
     GetBlocks,
+    GuestBatch,
     Header,
     Message,
     Proposal,
@@ -149,6 +150,8 @@ class Describer:
                 )
             case GetBlocks(wanted, count):
                 return _Contents(f"{plural(count, 'block')} up to {short_hash(wanted)}")
+            case GuestBatch(actions):
+                return _Contents(plural(len(actions), "action"))
             case Blocks(blocks=blocks):
                 return _Contents(plural(len(blocks), "block"))
             case _:

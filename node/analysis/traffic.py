@@ -19,6 +19,7 @@ from consensus.protocol.messages import (
     FrameType,
     Header,
     Proposal,
+    gossiped_actions,
     parse_frame,
     parse_vote,
 )
@@ -39,7 +40,7 @@ ViewId: TypeAlias = tuple[int, int]
 """An epoch and a view in it."""
 
 _NoteT = TypeVar("_NoteT", bound=Note)
-_VOTE, _ACTION = int(FrameType.VOTE), int(FrameType.ACTION)
+_VOTE = int(FrameType.VOTE)
 _LINK_KINDS = frozenset({InputKind.PEER_UP, InputKind.PEER_DOWN})
 _BLOCK_TYPES = frozenset({int(FrameType.DRAFT), int(FrameType.PROPOSAL)})
 
@@ -271,8 +272,9 @@ class _TrafficReader:
         frame_type = frame[0] if frame else 0
         if frame_type == _VOTE:
             self._on_vote(peer, frame[1:])
-        elif frame_type == _ACTION:
-            self._action_ms.setdefault(frame[-SIGNATURE_BYTES:], self._now.ms)
+        elif actions := gossiped_actions(frame):
+            for envelope in actions:
+                self._action_ms.setdefault(envelope[-SIGNATURE_BYTES:], self._now.ms)
         elif frame_type in _BLOCK_TYPES:
             _, proposal = parse_frame(frame)
             assert isinstance(proposal, Proposal | Draft), "the frame type was checked"

@@ -58,9 +58,11 @@ That is enough for about 1,000 actions per second.
 GUESTS_TIME_DIVISOR = 4
 """Limits all relayed actions of guests together to a quarter of a node's processing time.
 
-That is enough for about 1,300 taps per second, twice what the guests may add to the chain. With the
-two limits above, it leaves at least a sixth of the time for other work.
+With the two limits above, that leaves at least a sixth of the time for other work. See
+`PeerBudget.charge_batch` for what does not count.
 """
+GUESTS_SLICE_US = 10_000
+"""After this much work on relayed actions, the node returns to its other input."""
 GUESTS_PAUSE_MS = 20
 """How long the used-up budget of the guests refills before its timer fires, which saves steps."""
 IDLE_CREDIT_US = 50_000
@@ -151,6 +153,7 @@ class PeerBudget:
         # account -> monotonic time until which its budget is spent
         self._spent_until_us: dict[int, int] = {_FOLLOWERS: 0, _GUESTS: 0}
         self._followers, self._relayers = _Turns(), _Turns()
+        self._exempt_us = 0  # the part of the current batch's work that uses no budget
         self._served_ms: dict[int, int] = {}  # peer -> time of its last handled frame
         self.set_validators(())
         self.total_us = 0
@@ -177,9 +180,14 @@ class PeerBudget:
         """Record the cost of serving `count` blocks to a peer."""
         self.total_us += count * BLOCK_US
 
-    def charge_batch(self, count: int) -> None:
-        """Record the cost of looking at `count` actions in a batch."""
+    def charge_batch(self, count: int, new: int) -> None:
+        """Record the cost of a batch of `count` actions, of which `new` have grown the mempool.
+
+        The signatures of those use no budget. The rate limit already bounds their number, and they
+        would otherwise have to be verified in a block, while the table waits.
+        """
         self.total_us += count * BATCHED_US
+        self._exempt_us = new * SIGNATURE_US
 
     def charge_execution(self, members: int, weights: Sequence[int]) -> None:
         """Record the cost of building or executing a block whose actions have these weights."""
@@ -243,9 +251,7 @@ class PeerBudget:
                 self._served_ms[peer] = now_ms
                 self._charge_peer(peer, (yield from self._measure(peer, frame)), now_ms)
             self.total_us += message_us(frame)
-        while self.relayed and self._spent_until_us[_GUESTS] <= now_us:
-            peer, frame = self._relayers.pop(self.relayed, self.relayed)
-            self._charge_guests(peer, (yield from self._measure(peer, frame)), now_ms)
+        yield from self._release_relayed(now_ms)
 
     def _measure(self, peer: PeerId, frame: bytes) -> Generator[tuple[PeerId, bytes], None, int]:
         """Yield one frame, and return the microseconds to charge for receiving and handling it."""
@@ -262,13 +268,6 @@ class PeerBudget:
         else:
             self._spend(_FOLLOWERS, work_us * FOLLOWERS_TIME_DIVISOR, now_ms)
             self._followers.charge(peer, work_us)
-
-    def _charge_guests(self, relayer: int, work_us: int, now_ms: int) -> None:
-        """Charge work to the guests' budget. All non-validators take one validator's turns."""
-        self._spend(_GUESTS, work_us * GUESTS_TIME_DIVISOR, now_ms)
-        if relayer not in self._validators:
-            work_us *= max(1, sum(peer not in self._validators for peer in self.relayed))
-        self._relayers.charge(relayer, work_us)
 
     def _spend(self, account: int, duration_us: int, now_ms: int) -> None:
         since_us = max(self._spent_until_us[account], (now_ms - BURST_MS) * 1_000)
@@ -292,6 +291,19 @@ class PeerBudget:
         """Remove and yield postponed frames for as long as their senders have budget left."""
         while due := [peer for peer in self.postponed if self._ready_us(peer) <= now_us]:
             yield self._followers.pop(self.postponed, due)
+
+    def _release_relayed(self, now_ms: int) -> Iterator[tuple[PeerId, bytes]]:
+        """Remove and yield batches of guests' actions for one slice, while their budget lasts."""
+        slice_us = GUESTS_SLICE_US
+        while self.relayed and slice_us > 0 and self._spent_until_us[_GUESTS] <= now_ms * 1_000:
+            followers = sum(peer not in self._validators for peer in self.relayed)
+            peer, frame = self._relayers.pop(self.relayed, self.relayed)
+            self._exempt_us = 0
+            work_us = yield from self._measure(peer, frame)
+            slice_us -= work_us
+            self._spend(_GUESTS, (work_us - self._exempt_us) * GUESTS_TIME_DIVISOR, now_ms)
+            # All non-validators together get as much time as one validator.
+            self._relayers.charge(peer, work_us * (1 if peer in self._validators else followers))
 
     def _ready_us(self, peer: int) -> int:
         return self._spent_until_us[peer if peer in self._validators else _FOLLOWERS]

@@ -299,8 +299,6 @@ class Replica:
                 frame_type, message = decoded
                 if isinstance(message, GetBlocks):
                     self.budget.charge_blocks(message.count)
-                elif isinstance(message, GuestBatch):
-                    self.budget.charge_batch(len(message.actions))
                 fault = self._dispatch(sender, frame_type, message, data, now)
             if fault is not None:
                 self._effects.append(PeerFault(sender, fault))
@@ -502,7 +500,10 @@ class Replica:
             case Envelope() if frame_type is FrameType.ACTION:
                 return self._mempool.add_from_peer((data[1:],), self.final.membership)
             case GuestBatch(actions):
-                return self._mempool.add_from_peer(actions, self.final.membership)
+                before = len(self._mempool)
+                fault = self._mempool.add_from_peer(actions, self.final.membership)
+                self.budget.charge_batch(len(actions), new=len(self._mempool) - before)
+                return fault
             case GetAnchor() | GetState():
                 response = self._transfer.serve(message, self._epoch.number)
                 self.budget.charge_state(response)

@@ -1,11 +1,11 @@
 """Planted bugs with which a flood of phones stops a table. See `bugs`.
 
-Version 0.3.0 had bugs of both kinds.
+Earlier versions had bugs of each kind.
 """
 
 from collections.abc import Iterable
 
-from consensus.protocol.messages import BlockHash
+from consensus.protocol.messages import BlockHash, FrameType, frame
 from consensus.simplex.engine import BuiltBlock
 from netsim.runner.patcher import Patcher
 from node.game.operations import Roll, Tick
@@ -23,6 +23,19 @@ def _allow_large_actions(patcher: Patcher) -> None:
         patcher.patch(module, "GUEST_ACTIONS_AHEAD_MAX", 16)
     patcher.patch(block_space, "GUEST_ACTION_BYTES_MAX", 200 * mempool.OPERATION_BYTES)
     patcher.patch(block_space, "GUEST_BURST_BYTES", 64 << 10)
+
+
+@bug("relayer-charged", rule="budget", scenario="phone-flood", seeds=60)
+def _relayer_charged(patcher: Patcher) -> None:
+    """A validator is charged for the guests' actions that it must relay.
+
+    It sends one frame for each, and its votes wait behind those.
+    """
+
+    def one_frame_each(envelopes: Iterable[bytes]) -> list[bytes]:
+        return [frame(FrameType.ACTION, envelope) for envelope in envelopes]
+
+    patcher.patch(mempool, "guest_batches", one_frame_each)
 
 
 @bug("backlog-in-one-step", rule="step", scenario="phone-flood", seeds=60)

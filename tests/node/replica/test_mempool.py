@@ -6,7 +6,6 @@ from consensus.crypto.signing import (
     Domain,
     PublicKey,
     SigningKey,
-    parse_envelope,
     sign_envelope,
     verify,
 )
@@ -60,7 +59,7 @@ def action(player: int, seq: int, *, session: int = 0, operations: int = 1) -> A
 
 
 def admit(pool: Mempool, envelope: bytes) -> str | None:
-    return pool.add_from_peer(parse_envelope(envelope), envelope, ROSTER)
+    return pool.add_from_peer([envelope], ROSTER)
 
 
 def test_action_signature_is_verified_once_across_gossip_and_blocks() -> None:
@@ -199,7 +198,7 @@ def test_guest_has_lower_limits_in_gossip_and_in_blocks() -> None:
         (long, f"action has {len(long)} bytes; the limit is 320"),
         (action(3, 1, operations=17).envelope, "action has 17 operations; the limit is 16"),
     ):
-        assert pool.add_from_peer(parse_envelope(envelope), envelope, roster) == fault
+        assert pool.add_from_peer([envelope], roster) == fault
         assert pool.verify_and_add(envelope, roster) == fault
     largest = [action(3, seq, operations=16) for seq in range(1, 9)]
     assert [pool.verify_and_add(each.envelope, roster) for each in largest] == largest
