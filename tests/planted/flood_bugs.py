@@ -25,7 +25,7 @@ def _allow_large_actions(patcher: Patcher) -> None:
     patcher.patch(block_space, "GUEST_BURST_BYTES", 64 << 10)
 
 
-@bug("relayer-charged", rule="budget", scenario="phone-flood", seeds=60)
+@bug("relayer-charged", rule="blame", scenario="phone-flood", seeds=60)
 def _relayer_charged(patcher: Patcher) -> None:
     """A validator is charged for the guests' actions that it must relay.
 
