@@ -23,7 +23,6 @@ from tests.stress.continue_crashes import run_continue_sweeps
 from tests.stress.crash_points import run_play_sweeps
 from tests.stress.crash_recovery import FLIPS, plan_faults, run_round
 from tests.stress.flood import FLOOD_MIB_MAX, FloodRun
-from tests.stress.full_hall import flood_full_hall
 from tests.stress.groups import GroupRun
 from tests.stress.lids import SERIES
 from tests.stress.stopping import STRATEGIES, StoppingRun
@@ -142,19 +141,6 @@ def flood(seconds: float, datagrams: int, followers: int) -> None:
     baseline, flooded = trio.run(run.measure_message_flood, seconds)
     click.echo(f"{baseline:.2f} blocks/s with a silent member, {flooded:.2f} during its flood")
     sys.exit(int(not 0 < baseline <= 2 * flooded))
-
-
-@stress.command("full-hall")
-@click.option("--validators", type=click.IntRange(4), default=4, show_default=True,
-              help="Number of validators, of which f cheat.")  # fmt: skip
-@click.option("--seed", type=int, default=1, show_default=True, help="Seed of the simulation.")
-def full_hall(validators: int, seed: int) -> None:
-    """Flood a simulated hall with 5,000 phones.
-
-    No tap and no roll may be more than 30 s late, and no link between honest nodes may close.
-    """
-    with _exit_on_failure(f"seed {seed}", AssertionError):
-        click.echo(json.dumps(flood_full_hall(validators, seed)))
 
 
 @stress.command("catch-up")

@@ -15,6 +15,7 @@ from consensus.encoding import DecodeError, Value, decode, encode
 from consensus.protocol.messages import (
     ACTION_BYTES_MAX,
     ENVELOPE_TYPES,
+    GUEST_BATCH_BYTES_MAX,
     HEADERS_PER_REQUEST_MAX,
     MESSAGE_BYTES_MAX,
     RECORD_TYPES,
@@ -22,12 +23,15 @@ from consensus.protocol.messages import (
     Body,
     FrameType,
     GetBlocks,
+    GuestBatch,
     Proposal,
     Status,
     VoteKind,
     block_hash,
     body_hash,
     frame,
+    gossiped_actions,
+    guest_batches,
     parse_frame,
     vote_payload,
 )
@@ -49,6 +53,17 @@ def test_empty_frame_oversized_frame_and_unknown_frame_type_are_rejected() -> No
     for frame_type in unknown:
         with pytest.raises(DecodeError, match=f"unknown frame type {frame_type}"):
             parse_frame(bytes((frame_type, 0x80)))
+
+
+@pytest.mark.parametrize("size", [86, 91, 122, 320])
+def test_guest_batches_are_full_and_keep_every_action_in_order(size: int) -> None:
+    envelopes = [number.to_bytes(size, "big") for number in range(100)]
+    batches = guest_batches(envelopes)
+    assert [envelope for data in batches for envelope in gossiped_actions(data)] == envelopes
+    assert all(parse_frame(data)[0] is FrameType.GUEST_BATCH for data in batches)
+    one_more = GuestBatch((*gossiped_actions(batches[0]), bytes(size)))
+    with pytest.raises(DecodeError, match=f"the limit is {GUEST_BATCH_BYTES_MAX}"):
+        parse_frame(frame(FrameType.GUEST_BATCH, one_more))
 
 
 def test_frame_type_accepts_only_its_own_body_format() -> None:

@@ -1,13 +1,14 @@
 """A `phone-flood` uses the tactics that it is given, and each limit of its checker can fail."""
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 
 import pytest
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
-from consensus.protocol.messages import FrameType
+from consensus.protocol.messages import gossiped_actions
+from netsim.byzantine.phone_flood import COPIES
 from netsim.checkers import flood
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
@@ -59,8 +60,9 @@ def shown_actions(*tactics: str) -> dict[tuple[bytes, int], dict[int, ActionBody
     def record(host: int, batch: Sequence[tuple[PeerId, bytes]]) -> None:
         membership = run.cluster.replicas[host].final.membership
         for sender, data in batch:
-            if sender == CHEATER and data[0] == FrameType.ACTION:
-                envelope = parse_envelope(data[1:])
+            for envelope in map(
+                parse_envelope, gossiped_actions(data) if sender == CHEATER else ()
+            ):
                 if (membership.slot_of(envelope.kid) or 0) > CHEATER + 1:
                     body = decode_as(envelope.payload, ActionBody)
                     shown[envelope.kid, body.seq].setdefault(host, body)
@@ -93,6 +95,15 @@ def test_equivocator_gives_nodes_different_actions() -> None:
 
 def test_some_actions_are_shown_to_only_one_node() -> None:
     assert any(len(bodies) == 1 for bodies in shown_actions("show-some").values())
+
+
+def test_repeater_sends_each_frame_many_times() -> None:
+    run, frames = start_flood("repeat"), Counter[bytes]()
+    run.network.on_receive = lambda host, batch: frames.update(
+        data for sender, data in batch if (sender, host) == (CHEATER, 0) and gossiped_actions(data)
+    )
+    assert not finish(run)
+    assert max(frames.values()) >= COPIES
 
 
 def test_phone_that_holds_the_dice_leaves_every_roll_to_the_timer() -> None:
@@ -154,7 +165,7 @@ def test_seeds_draw_both_attackers_at_parties_and_halls() -> None:
         assert scenario.phone_flood is not None
         guests = scenario.phone_flood.phones[0] + len(scenario.table.guests)
         drawn.add((scenario.table_size, bool(scenario.byzantine), guests))
-    attackers = ((1, False), (4, False), (4, True))
+    attackers = ((1, False), (4, False), (7, False), (7, True), (4, True))
     assert drawn >= {(*attacker, guests) for attacker in attackers for guests in (64, 1_000)}
 
 

@@ -1,18 +1,31 @@
-"""The work budget under a flood from many non-validators, in virtual time (PROTOCOL 8)."""
+"""The work budget under floods of requests and of guests' actions, in virtual time (PROTOCOL 8)."""
 
 import itertools
 from collections import Counter
 
-from consensus.crypto.signing import verify
-from consensus.protocol.messages import FrameType
+import pytest
+
+from consensus.crypto.signing import PublicKey, verify
+from consensus.protocol.messages import GUEST_BATCH_BYTES_MAX, FrameType
 from node.replica.effects import PeerId
-from node.replica.peer_budget import BLOCK_US, POSTPONED_FRAMES_MAX, PeerBudget, Stopwatch
+from node.replica.peer_budget import (
+    BATCHED_US,
+    BLOCK_US,
+    POSTPONED_FRAMES_MAX,
+    RELAYED_FRAMES_MAX,
+    PeerBudget,
+    Stopwatch,
+)
 
 VALIDATOR, HONEST = PeerId(1), PeerId(4)
 FLOODERS = [PeerId(slot) for slot in range(5, 21)]
 REQUEST, ACTION = bytes((FrameType.GET_BLOCKS,)), bytes((FrameType.ACTION,))
 REQUEST_MS = 15
 """The cost of a request for many blocks."""
+CHEATER, VOTE = PeerId(2), bytes((FrameType.VOTE,))
+TAP, JUNK, NEW = (bytes((FrameType.GUEST_BATCH, number)) for number in range(3))
+"""Batches with one action, with useless actions, and with `NEW_ACTIONS` new ones."""
+JUNK_MS, NEW_ACTIONS = 5, 40
 
 
 class Node:
@@ -30,6 +43,12 @@ class Node:
             self.handled[peer] += 1
             if frame == REQUEST:
                 self.budget.charge_blocks(REQUEST_MS * 1_000 // BLOCK_US)
+            elif frame == JUNK:
+                self.budget.charge_batch(JUNK_MS * 1_000 // BATCHED_US, new=0)
+            elif frame == NEW:
+                for _ in range(NEW_ACTIONS):
+                    self.budget.verify(PublicKey(b""), b"", b"")
+                self.budget.charge_batch(NEW_ACTIONS, new=NEW_ACTIONS)
         self.now_ms += 1
 
     def flood(self, *others: tuple[PeerId, bytes]) -> None:
@@ -127,3 +146,67 @@ def test_peer_is_not_charged_for_a_minute_in_which_the_node_was_suspended() -> N
     for _ in range(1_000):
         node.step([])
     assert node.handled[VALIDATOR] == 2
+
+
+def test_vote_overtakes_the_actions_that_its_sender_has_relayed() -> None:
+    node = Node()
+    node.step([(VALIDATOR, JUNK)] * 500)
+    assert node.handled[VALIDATOR] == 2, "one step does 10 ms of this work"
+    for _ in range(1_000):
+        batch = [(VALIDATOR, TAP), (VALIDATOR, VOTE)] if node.now_ms % 2 else [(VALIDATOR, VOTE)]
+        assert next(node.budget.schedule(batch, node.now_ms)) == (VALIDATOR, VOTE)
+        node.step([])
+    assert node.budget.relayed
+    assert not node.budget.postponed
+
+
+def test_useless_relayed_actions_of_all_peers_together_get_a_quarter_of_the_time() -> None:
+    node = Node()
+    node.step([(peer, JUNK) for peer in (VALIDATOR, CHEATER, HONEST) for _ in range(500)])
+    while node.now_ms < 5_000:
+        assert node.budget.deadline_ms is not None
+        node.now_ms = max(node.now_ms, node.budget.deadline_ms)
+        node.step([])
+    assert 1_000 <= node.handled.total() * JUNK_MS <= 1_100
+
+
+def test_signatures_of_new_actions_do_not_use_the_guests_budget() -> None:
+    node = Node()
+    node.step([(VALIDATOR, NEW)] * 100)
+    for _ in range(50):
+        node.step([])
+    assert not node.budget.relayed
+
+
+@pytest.mark.parametrize("relayer", [VALIDATOR, HONEST])
+def test_tap_gets_through_a_flood_of_relayed_actions(relayer: PeerId) -> None:
+    node = Node()
+    node.step([(peer, JUNK) for peer in (CHEATER, *FLOODERS) for _ in range(200)])
+    for _ in range(1_000):
+        node.step([])
+    node.step([(relayer, TAP)])
+    for _ in range(4 * JUNK_MS + 1):
+        node.step([])
+    assert node.handled[relayer] == 1
+
+
+def test_all_followers_together_relay_as_much_as_one_validator() -> None:
+    node = Node()
+    node.step([(peer, JUNK) for peer in (VALIDATOR, *FLOODERS) for _ in range(200)])
+    for _ in range(4_000):
+        node.step([])
+    assert 0.4 < node.handled[VALIDATOR] / node.handled.total() < 0.6
+
+
+def test_peer_that_overfills_its_queue_of_relayed_actions_is_throttled() -> None:
+    node = Node()
+    node.step([(CHEATER, JUNK)] * 10_000)
+    assert len(node.budget.relayed[CHEATER]) <= RELAYED_FRAMES_MAX
+    assert list(node.budget.postponed) == [CHEATER]
+
+
+def test_oversized_batch_is_not_queued_for_the_guests_budget() -> None:
+    node = Node()
+    node.step([(CHEATER, TAP + bytes(GUEST_BATCH_BYTES_MAX))] * RELAYED_FRAMES_MAX)
+    assert not node.budget.relayed
+    assert list(node.budget.postponed) == [CHEATER]
