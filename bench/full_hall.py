@@ -12,6 +12,9 @@ from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
 from netsim.tiers.core.run import CoreTierRun
 
+WORST_SEED = 4
+"""Its first wave sends the smallest actions at the highest pace, which takes longest to drain."""
+
 # The honest players tap no faster than their share allows, and the flood spends all that its
 # phones have saved up.
 _SCENARIO = """
@@ -29,7 +32,7 @@ at = "0s"
 for = "45s"
 phones = [4998]
 actions = [100000]
-tactics = ["store", "hold-dice", "show-some", "silent", "repeat"]
+tactics = ["store", "hold-dice", "show-some", "silent"]
 """
 
 
@@ -37,7 +40,7 @@ def main() -> None:
     """Run the benchmark from the command line."""
     parser = argparse.ArgumentParser(prog="python -m bench.full_hall", description=__doc__)
     parser.add_argument("--validators", type=int, default=4, help="f of them cheat")
-    parser.add_argument("--seed", type=int, default=1)
+    parser.add_argument("--seed", type=int, default=WORST_SEED)
     arguments = parser.parse_args()
     scenario = s.with_table_size(s.parse_scenario(_SCENARIO), arguments.validators)
     run = CoreTierRun(resolve(scenario, arguments.seed), arguments.seed)

@@ -241,23 +241,24 @@ class PeerBudget:
         for peer, frame in chain(self._release(now_us), batch) if self.postponed else batch:
             is_relayed = frame.startswith(_GUEST_BATCH) and len(frame) <= GUEST_BATCH_BYTES_MAX
             if is_relayed and len(self.relayed.get(peer, ())) < RELAYED_FRAMES_MAX:
+                self.total_us += message_us(frame)
                 self.relayed.setdefault(peer, deque()).append(frame)
             elif self._ready_us(peer) > now_us:
                 self._postpone(peer, frame)
-                continue
             elif is_relayed:  # It is dropped. Reading must not be free, or a flood would never end.
+                self.total_us += message_us(frame)
                 self._charge_peer(peer, message_us(frame), now_ms)
             else:
                 self._served_ms[peer] = now_ms
                 self._charge_peer(peer, (yield from self._measure(peer, frame)), now_ms)
-            self.total_us += message_us(frame)
         yield from self._release_relayed(now_ms)
 
     def _measure(self, peer: PeerId, frame: bytes) -> Generator[tuple[PeerId, bytes], None, int]:
         """Yield one frame, and return the microseconds to charge for receiving and handling it."""
         before_us, since_ns = self.total_us, self._stopwatch.read_ns()
         yield peer, frame
-        estimate_us = self.total_us - before_us + message_us(frame)
+        self.total_us += message_us(frame)
+        estimate_us = self.total_us - before_us
         work_us = self._stopwatch.elapsed_us(since_ns, estimate_us)
         return max(estimate_us, min(work_us, MEASURED_US_MAX))
 

@@ -60,9 +60,8 @@ def shown_actions(*tactics: str) -> dict[tuple[bytes, int], dict[int, ActionBody
     def record(host: int, batch: Sequence[tuple[PeerId, bytes]]) -> None:
         membership = run.cluster.replicas[host].final.membership
         for sender, data in batch:
-            for envelope in map(
-                parse_envelope, gossiped_actions(data) if sender == CHEATER else ()
-            ):
+            actions = gossiped_actions(data) if sender == CHEATER else ()
+            for envelope in map(parse_envelope, actions):
                 if (membership.slot_of(envelope.kid) or 0) > CHEATER + 1:
                     body = decode_as(envelope.payload, ActionBody)
                     shown[envelope.kid, body.seq].setdefault(host, body)
