@@ -12,14 +12,11 @@ from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
 from netsim.tiers.core.run import CoreTierRun
 
-WORST_SEED = 4
-"""Its first wave sends the smallest actions at the highest pace, which takes longest to drain."""
-
 # The honest players tap no faster than their share allows, and the flood spends all that its
 # phones have saved up.
 _SCENARIO = """
 name = "full-hall"
-duration = "50s"
+duration = "21s"
 link = {latency = "uniform(1ms,4ms)", stream = true}
 table = {rules = ["betting_min_ms=2000", "betting_max_ms=4000"], guests = [0, 0]}
 workload = {think = "10s"}
@@ -29,9 +26,10 @@ nodes = {count = 4}
 [[fault]]
 kind = "phone-flood"
 at = "0s"
-for = "45s"
+for = "20s"
 phones = [4998]
-actions = [100000]
+actions = [60000]
+aimed = true
 tactics = ["store", "hold-dice", "show-some", "silent"]
 """
 
@@ -40,7 +38,7 @@ def main() -> None:
     """Run the benchmark from the command line."""
     parser = argparse.ArgumentParser(prog="python -m bench.full_hall", description=__doc__)
     parser.add_argument("--validators", type=int, default=4, help="f of them cheat")
-    parser.add_argument("--seed", type=int, default=WORST_SEED)
+    parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()
     scenario = s.with_table_size(s.parse_scenario(_SCENARIO), arguments.validators)
     run = CoreTierRun(resolve(scenario, arguments.seed), arguments.seed)

@@ -166,6 +166,8 @@ class PhoneFloodAttack:
     # Waves.
 
     def _draw_wave(self, tactics: Sequence[Tactic]) -> _Wave:
+        if self._fault.aimed:
+            return _Wave(tactics, [[game.Rebuy()]], max(BATCH_SIZES))
         rng = self._rng
         shapes = (self._smallest, self._longest, self._mixed, *[self._heaviest] * 3)
         kinds = rng.sample(shapes, rng.choice((1, 1, 1, 2)))
@@ -194,8 +196,9 @@ class PhoneFloodAttack:
         if self._shooter is not None and "call" in wave.tactics and self._rng.random() < ROLL_SHARE:
             opening.append(self._sign(self._shooter, (game.Roll(0),)))
         yield from self._send(opening, wave)
-        until_ms = self._network.now_ms + self._rng.choice(STREAM_MS)
-        while self._network.now_ms < until_ms:
+        aimed = self._fault.aimed
+        until_ms = self._network.now_ms + (max(STREAM_MS) if aimed else self._rng.choice(STREAM_MS))
+        while self._network.now_ms < until_ms or (aimed and self.is_working):
             if self._actions_left > 0 or self.is_working:
                 yield from self._send(self._fill(self._senders(wave), wave), wave)
             yield
@@ -205,7 +208,7 @@ class PhoneFloodAttack:
         """Wait until betting opens, until the shooter may roll, or until the automatic roll."""
         params, rng = self._cluster.params, self._rng
         moment_ms = rng.choice((0, params.betting_min_ms, self._window_ms()))
-        if self._shooter is not None and rng.random() < TACTIC_SHARE:
+        if self._fault.aimed or (self._shooter is not None and rng.random() < TACTIC_SHARE):
             moment_ms = self._window_ms()  # That is what it holds the dice for.
         start_ms = max(moment_ms - rng.choice(LEADS_MS), 0)
         until_ms = self._network.now_ms + self._window_ms()  # An early roll can skip it.

@@ -741,9 +741,9 @@ class FollowerFlood(Fault, tag="follower-flood", frozen=True):
 class PhoneFlood(Fault, tag="phone-flood", frozen=True):
     """An attacker invents phones, which send any legal operations as fast as they may.
 
-    The attacker is a `scripted` cheater if the table has one, and otherwise somebody with the QR
-    code. The fault is extended while the automatic roll is overdue. With this
-    fault, the invariants `flood` and `step` apply to the whole run.
+    The attacker has the `scripted` cheaters if the table has any, and otherwise the QR code. The
+    fault is extended while the automatic roll is overdue. With this fault, the invariants
+    `flood` and `step` apply to the whole run.
 
     Attributes:
         phones: The choices for the number of invented phones. With more than 64 guests in all, the
@@ -752,6 +752,8 @@ class PhoneFlood(Fault, tag="phone-flood", frozen=True):
             roll is overdue. It bounds the cost of a run.
         tactics: The [tactics](../netsim.md#flood-a-table-with-phones) of the attacker. `"some"`
             draws a subset.
+        aimed: If set, each wave is the one that takes longest to drain: the smallest actions at the
+            highest pace, from just before the automatic roll until that roll.
     """
 
     phones: Annotated[
@@ -759,6 +761,7 @@ class PhoneFlood(Fault, tag="phone-flood", frozen=True):
     ] = (60,)
     actions: Annotated[tuple[Count, ...], msgspec.Meta(min_length=1)] = (2_000,)
     tactics: tuple[Tactic, ...] | Literal["some"] = "some"
+    aimed: bool = False
 
 
 class Cheat(Fault, frozen=True):

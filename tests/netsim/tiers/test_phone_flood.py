@@ -4,11 +4,12 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 
 import pytest
+from msgspec.structs import replace
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from consensus.protocol.messages import gossiped_actions
-from netsim.byzantine.phone_flood import COPIES
+from netsim.byzantine.phone_flood import COPIES, LEADS_MS
 from netsim.checkers import flood
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
@@ -103,6 +104,16 @@ def test_repeater_sends_each_frame_many_times() -> None:
     )
     assert not finish(run)
     assert max(frames.values()) >= COPIES
+
+
+def test_aimed_flood_starts_just_before_the_automatic_roll() -> None:
+    scenario = start_flood("hold-dice").scenario
+    assert scenario.phone_flood is not None
+    run = CoreTierRun(replace(scenario, fault=(replace(scenario.phone_flood, aimed=True),)), 1)
+    while run.trace.counters.get("flood_actions", 0) < PHONES:
+        run.advance(run.now_ms() + 20)
+    assert 2_000 - max(LEADS_MS) <= run.now_ms() < 2_300
+    assert not finish(run)
 
 
 def test_phone_that_holds_the_dice_leaves_every_roll_to_the_timer() -> None:
