@@ -19,7 +19,7 @@ name = "full-hall"
 duration = "21s"
 link = {latency = "uniform(1ms,4ms)", stream = true}
 table = {rules = ["betting_min_ms=2000", "betting_max_ms=4000"], guests = [0, 0]}
-workload = {think = "10s"}
+workload = {think = "5s"}
 byzantine = [{strategy = "scripted", count = "f"}]
 nodes = {count = 4}
 

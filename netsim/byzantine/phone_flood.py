@@ -39,6 +39,8 @@ STREAM_MS = (1_000, 3_000, 8_000)
 """The choices for how long a wave keeps sending, unless it only releases stored actions."""
 LEADS_MS = (20, 40, 80, 160, 320, 640)
 """The choices for how long a wave starts before its moment. A party's flood passes in 100 ms."""
+AIMED_LEAD_MS = 2_000
+"""How long an aimed wave starts before the automatic roll, so that blocks are full by then."""
 OVERDUE_MS = 1_000
 """Once the automatic roll is this late, the attack counts as working, and goes on."""
 COPIES = 8
@@ -208,11 +210,13 @@ class PhoneFloodAttack:
         """Wait until betting opens, until the shooter may roll, or until the automatic roll."""
         params, rng = self._cluster.params, self._rng
         moment_ms = rng.choice((0, params.betting_min_ms, self._window_ms()))
-        if self._fault.aimed or (self._shooter is not None and rng.random() < TACTIC_SHARE):
+        if self._shooter is not None and rng.random() < TACTIC_SHARE:
             moment_ms = self._window_ms()  # That is what it holds the dice for.
         start_ms = max(moment_ms - rng.choice(LEADS_MS), 0)
         until_ms = self._network.now_ms + self._window_ms()  # An early roll can skip it.
-        while self._network.now_ms < until_ms and not self.is_working:
+        if aimed := self._fault.aimed:
+            start_ms = max(self._window_ms() - AIMED_LEAD_MS, 0)
+        while (aimed or self._network.now_ms < until_ms) and not self.is_working:
             age_ms = self._betting_ms()
             if age_ms is not None and start_ms <= age_ms < start_ms + max(LEADS_MS):
                 return

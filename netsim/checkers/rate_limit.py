@@ -15,8 +15,8 @@ GUEST_BYTES_PER_MS = 60
 """The budget of all guests together."""
 GUEST_SHARES_MIN = 64
 """The fewest shares into which that budget is divided."""
-GUEST_BURST_BYTES = 2_048
-"""The most that a guest can save up."""
+GUEST_BURST_BYTES, GUEST_BURST_MS_MAX = 2_048, 30_000
+"""The most that a guest can save up, and for how long."""
 GUEST_OPERATION_BYTES = 20
 """The least that a guest is charged for an operation."""
 
@@ -47,7 +47,7 @@ class RateLimitChecker:
         if player in guests:
             shares = max(len(guests), GUEST_SHARES_MIN)
             cost_ms = -(-max(size, weight * GUEST_OPERATION_BYTES) * shares // GUEST_BYTES_PER_MS)
-            saved_ms = -(-GUEST_BURST_BYTES * shares // GUEST_BYTES_PER_MS)
+            saved_ms = min(-(-GUEST_BURST_BYTES * shares // GUEST_BYTES_PER_MS), GUEST_BURST_MS_MAX)
             clock_ms = max(clock_ms, time_ms + BURST_ALLOWANCE_MS - saved_ms)
         elif player in self._guests:
             raise InvariantViolationError(f"rate-limit: the removed guest {player} has an action")

@@ -14,6 +14,7 @@ from node.game.players import BURST_ALLOWANCE_MS, Account, action_cost_ms
 from node.replica.guest_budget import (
     GUEST_ACTION_BYTES_MAX,
     GUEST_BURST_BYTES,
+    GUEST_BURST_MS_MAX,
     GUESTS_PART_BYTES,
     guest_charge_ms,
 )
@@ -35,8 +36,8 @@ class RateLimit:
         """Divide the guests' budget among the guests of `parent`."""
         self._members, self._params = parent.membership.members, parent.game.params
         self._guests = parent.membership.guest_count
-        burst_ms = guest_charge_ms(GUEST_BURST_BYTES, self._guests)
-        self._withheld_ms = max(BURST_ALLOWANCE_MS - burst_ms, 0)  # from a guest's allowance
+        burst_ms = min(guest_charge_ms(GUEST_BURST_BYTES, self._guests), GUEST_BURST_MS_MAX)
+        self._withheld_ms = BURST_ALLOWANCE_MS - burst_ms  # from a guest's allowance
 
     def charge(
         self, account: Account, action: Action, time_ms: int, seating: Sequence[Admit] = ()

@@ -23,6 +23,12 @@ GUEST_BURST_BYTES = 2_048
 Each admission and each removal can add about this much to the budget, and a table has few enough
 slots that the sum stays below 30 MB.
 """
+GUEST_BURST_MS_MAX = 30_000
+"""The longest time for which a guest can save up its share, which matters from 880 guests on.
+
+No roll is possible while a hall spends its savings. With twice as much, that takes over 30 s at
+seven validators (`python -m bench.full_hall`).
+"""
 GUESTS_PART_BYTES = 256 << 10
 """The part of a block that holds the guests' actions.
 

@@ -159,7 +159,7 @@ def test_guests_that_exceed_the_budget_fail(monkeypatch: pytest.MonkeyPatch) -> 
 
 def test_false_report_that_actions_are_kept_out_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(inclusion, "KEPT_OUT_MS", 0)
-    run = start_flood(table="[nodes]\ncount = 4\nspeeds = [0.1]")
+    run = start_flood(table="[nodes]\ncount = 4\nspeeds = [0.05]")
     assert "tells its player" in finish(run)
 
 

@@ -184,8 +184,8 @@ def test_guests_together_get_60_kb_a_second_after_their_burst(guests: int) -> No
     assert 0.99 * budget <= sum(sizes) <= budget + 320 * guests
 
 
-@pytest.mark.parametrize(("guests", "actions"), [(1, 7), (500, 7), (5_000, 3)])
-def test_new_guest_has_a_burst_of_at_most_2_kb(guests: int, actions: int) -> None:
+@pytest.mark.parametrize(("guests", "actions"), [(1, 7), (500, 7), (5_000, 2)])
+def test_new_guest_has_a_burst_of_at_most_2_kb_and_30_s(guests: int, actions: int) -> None:
     node = Validator(guests)
     for seq in range(1, 10):
         node.add([action(GUEST, seq, 16)])
