@@ -235,11 +235,11 @@ def test_action_beyond_the_guests_share_waits_until_it_is_final_or_refused(
 
     phone, end_game = hall_phone
     wire = Interceptor(phone)
-    tap_and_wait(64)
-    expect(phone.locator("#bet-field .my-chip.pending")).to_have_text("64")
-    expect(phone.locator("#bet-field .my-chip:not(.pending)")).to_have_text("64")
+    tap_and_wait(48)
+    expect(phone.locator("#bet-field .my-chip.pending")).to_have_text("48")
+    expect(phone.locator("#bet-field .my-chip:not(.pending)")).to_have_text("48")
     expect(phone.locator("#hint")).not_to_contain_text(WAITING)
-    expect(phone.locator("body > .toast")).to_have_text("64 on Field")
+    expect(phone.locator("body > .toast")).to_have_text("48 on Field")
 
     tap_and_wait(GUEST_ACTION_OPERATIONS_MAX)
     end_game()
