@@ -28,7 +28,7 @@ kind = "phone-flood"
 at = "0s"
 for = "20s"
 phones = [4998]
-actions = [60000]
+actions = [40000]
 aimed = true
 tactics = ["store", "hold-dice", "show-some", "silent"]
 """
