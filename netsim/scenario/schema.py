@@ -67,6 +67,7 @@ Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
 Meters = Annotated[float, msgspec.Meta(gt=0, le=100_000)]
 Speed = Annotated[float, msgspec.Meta(ge=0.001, le=1_000)]
 Range: TypeAlias = tuple[Probability, Probability]
+PhoneCount = Annotated[int, msgspec.Meta(ge=1, le=GUESTS_MAX)]
 Count = Annotated[int, msgspec.Meta(ge=0, le=1_000_000_000)]
 Node = Annotated[int, msgspec.Meta(ge=0, lt=TABLE_MAX)]
 Role: TypeAlias = Literal["leader", "next-leader", "shooter", "host", "decider", "sender"]
@@ -756,9 +757,7 @@ class PhoneFlood(Fault, tag="phone-flood", frozen=True):
             highest pace, from just before the automatic roll until that roll.
     """
 
-    phones: Annotated[
-        tuple[Annotated[int, msgspec.Meta(ge=1, le=GUESTS_MAX)], ...], msgspec.Meta(min_length=1)
-    ] = (60,)
+    phones: Annotated[tuple[PhoneCount, ...], msgspec.Meta(min_length=1)] = (60,)
     actions: Annotated[tuple[Count, ...], msgspec.Meta(min_length=1)] = (2_000,)
     tactics: tuple[Tactic, ...] | Literal["some"] = "some"
     aimed: bool = False
