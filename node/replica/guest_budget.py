@@ -26,8 +26,8 @@ slots that the sum stays below 30 MB.
 GUEST_BURST_MS_MAX = 30_000
 """The longest time for which a guest can save up its share, which matters from 880 guests on.
 
-No roll is possible while a hall spends its savings. With twice as much, that takes over 30 s at
-seven validators (`python -m bench.full_hall`).
+Full blocks allow no roll. Seven validators, two of them silent, finalize about 1,900 taps a second
+while 680 more arrive. The 25,000 taps that a hall can save then take 20 s of `HALL_BACKLOG_MS`.
 """
 GUESTS_PART_BYTES = 256 << 10
 """The part of a block that holds the guests' actions.
