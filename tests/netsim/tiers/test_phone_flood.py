@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
 from consensus.protocol.messages import gossiped_actions
-from netsim.byzantine.phone_flood import COPIES, LEADS_MS
+from netsim.byzantine.phone_flood import AIMED_LEAD_MS, COPIES
 from netsim.checkers import flood
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
@@ -109,10 +109,12 @@ def test_repeater_sends_each_frame_many_times() -> None:
 def test_aimed_flood_starts_just_before_the_automatic_roll() -> None:
     scenario = start_flood("hold-dice").scenario
     assert scenario.phone_flood is not None
-    run = CoreTierRun(replace(scenario, fault=(replace(scenario.phone_flood, aimed=True),)), 1)
+    table = replace(scenario.table, rules=("betting_min_ms=1000", "betting_max_ms=3500"))
+    fault = replace(scenario.phone_flood, aimed=True)
+    run = CoreTierRun(replace(scenario, table=table, fault=(fault,)), 1)
     while run.trace.counters.get("flood_actions", 0) < PHONES:
         run.advance(run.now_ms() + 20)
-    assert 2_000 - max(LEADS_MS) <= run.now_ms() < 2_300
+    assert 0 <= run.now_ms() - (3_500 - AIMED_LEAD_MS) < 300
     assert not finish(run)
 
 
