@@ -1,10 +1,11 @@
 """Sybil attack in which one attacker invents phones, and floods the table with their actions.
 
-The attacker is a cheating validator, or else somebody with the QR code who uses the honest nodes'
+The attacker has the cheating validators, or else it has the QR code and uses the honest nodes'
 guest servers. Every action is legal. The attack is a series of waves, and the seed draws each
 wave's operations, tactics, pace and moment.
 """
 
+import itertools
 import random
 from collections.abc import Iterator, Sequence
 from typing import TypeAlias
@@ -12,7 +13,7 @@ from typing import TypeAlias
 import msgspec
 
 from consensus.crypto.signing import Signer
-from consensus.protocol.messages import FrameType, frame
+from consensus.protocol.messages import guest_batches
 from netsim.byzantine.scripted import CheatDriver
 from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.scenario import schema as s
@@ -38,8 +39,12 @@ STREAM_MS = (1_000, 3_000, 8_000)
 """The choices for how long a wave keeps sending, unless it only releases stored actions."""
 LEADS_MS = (20, 40, 80, 160, 320, 640)
 """The choices for how long a wave starts before its moment. A party's flood passes in 100 ms."""
+AIMED_LEAD_MS = 2_000
+"""How long an aimed wave starts before the automatic roll, so that blocks are full by then."""
 OVERDUE_MS = 1_000
 """Once the automatic roll is this late, the attack counts as working, and goes on."""
+COPIES = 8
+"""How often the cheaters send each frame of a wave that repeats."""
 VARIANTS = 8
 """How many different lists of operations one wave signs."""
 
@@ -88,10 +93,11 @@ class PhoneFloodAttack:
     def __init__(
         self, fault: s.PhoneFlood, cluster: ReplicaCluster, cheats: CheatDriver, rng: random.Random
     ) -> None:
-        """Prepare the attack of the first `scripted` cheater, or else of a holder of the code."""
+        """Prepare the attack of the `scripted` cheaters, or else of a holder of the code."""
         self._fault, self._cluster, self._cheats, self._rng = fault, cluster, cheats, rng
         self._network = cluster.network
         self._cheater = next(iter(cheats.hosts), None)
+        self._senders_in_turn = itertools.cycle(cheats.hosts)
         self._phones: list[_Phone] = []
         self._shooter: _Phone | None = None
         self._omissions: list[s.Cheat] = []
@@ -162,6 +168,8 @@ class PhoneFloodAttack:
     # Waves.
 
     def _draw_wave(self, tactics: Sequence[Tactic]) -> _Wave:
+        if self._fault.aimed:
+            return _Wave(tactics, [[game.Rebuy()]], max(BATCH_SIZES))
         rng = self._rng
         shapes = (self._smallest, self._longest, self._mixed, *[self._heaviest] * 3)
         kinds = rng.sample(shapes, rng.choice((1, 1, 1, 2)))
@@ -190,8 +198,9 @@ class PhoneFloodAttack:
         if self._shooter is not None and "call" in wave.tactics and self._rng.random() < ROLL_SHARE:
             opening.append(self._sign(self._shooter, (game.Roll(0),)))
         yield from self._send(opening, wave)
-        until_ms = self._network.now_ms + self._rng.choice(STREAM_MS)
-        while self._network.now_ms < until_ms:
+        aimed = self._fault.aimed
+        until_ms = self._network.now_ms + (max(STREAM_MS) if aimed else self._rng.choice(STREAM_MS))
+        while self._network.now_ms < until_ms or (aimed and self.is_working):
             if self._actions_left > 0 or self.is_working:
                 yield from self._send(self._fill(self._senders(wave), wave), wave)
             yield
@@ -205,7 +214,9 @@ class PhoneFloodAttack:
             moment_ms = self._window_ms()  # That is what it holds the dice for.
         start_ms = max(moment_ms - rng.choice(LEADS_MS), 0)
         until_ms = self._network.now_ms + self._window_ms()  # An early roll can skip it.
-        while self._network.now_ms < until_ms and not self.is_working:
+        if aimed := self._fault.aimed:
+            start_ms = max(self._window_ms() - AIMED_LEAD_MS, 0)
+        while (aimed or self._network.now_ms < until_ms) and not self.is_working:
             age_ms = self._betting_ms()
             if age_ms is not None and start_ms <= age_ms < start_ms + max(LEADS_MS):
                 return
@@ -274,6 +285,7 @@ class PhoneFloodAttack:
     def _send(self, actions: Sequence[Action], wave: _Wave) -> Script:
         """Send actions in batches, each to the nodes that the wave's tactics select."""
         rng, honest = self._rng, self._cluster.honest
+        copies = COPIES if "repeat" in wave.tactics else 1
         for first in range(0, len(actions), wave.batch_size):
             batch = actions[first : first + wave.batch_size]
             # An honest node shows an action of its guest to all others.
@@ -286,9 +298,9 @@ class PhoneFloodAttack:
             if others and "equivocate" in wave.tactics:
                 rival = rng.choice(others)
                 hosts = [host for host in hosts if host != rival]
-                yield from self._deliver_when_free(rival, self._conflicting(batch))
+                yield from self._deliver_when_free(rival, self._conflicting(batch), copies)
             for host in hosts:
-                yield from self._deliver_when_free(host, batch)
+                yield from self._deliver_when_free(host, batch, copies)
             yield
 
     def _conflicting(self, actions: Sequence[Action]) -> list[Action]:
@@ -301,22 +313,21 @@ class PhoneFloodAttack:
             if each.player in keys
         ]
 
-    def _deliver_when_free(self, host: int, actions: Sequence[Action]) -> Script:
+    def _deliver_when_free(self, host: int, actions: Sequence[Action], copies: int) -> Script:
         """Wait for the previous requests to be read, as the client of a guest server must."""
         while self._cheater is None and not self._is_free(host):
             yield
-        self._deliver(host, actions)
+        self._deliver(host, actions, copies)
 
-    def _deliver(self, host: int, actions: Sequence[Action]) -> None:
-        """Give actions to a node: as frames from the cheater, or else through its guest server."""
+    def _deliver(self, host: int, actions: Sequence[Action], copies: int = 1) -> None:
+        """Give actions to a node: as frames from the cheaters, or else through its guest server."""
         network, replica = self._network, self._cluster.replicas[host]
         network.trace.count("flood_actions", len(actions))
         if self._cheater is not None:
             network.trace.note_attack(network.now_ms, self._cheater)
         if self._cheater is not None and host != self._cheater:
-            for action in actions:
-                data = frame(FrameType.ACTION, action.envelope)
-                network.transmit(self._cheater, host, data, may_drop=False)
+            for data in guest_batches(action.envelope for action in actions) * copies:
+                network.transmit(next(self._senders_in_turn), host, data, may_drop=False)
             return
 
         def forward() -> None:
