@@ -67,7 +67,7 @@ OTHER_SWEEPS = {
     "wipes": Seeds(250, 0.6),
     "blackout": Seeds(200, 0.3),
     "forgery": Seeds(100, 0.6),
-    "phone-flood": Seeds(200, 5.0),
+    "phone-flood": Seeds(200, 6.0),
     "departures": Seeds(100, 1.0),
     "twins": Seeds(50, 1.0),
     "coalition-over-limit": Seeds(50, 0.04),
