@@ -13,11 +13,12 @@ import math
 import platform
 import sys
 import tempfile
+from itertools import chain
 from pathlib import Path
 
 import trio
 
-from bench import crowd_match, crowd_rolls
+from bench import crowd_cluster, crowd_match, crowd_rolls
 from bench.crowd_nodes import add_lan, report, run_in_namespace
 from bench.targets import exit_if_missed
 from node.game.params import GUESTS_MAX
@@ -27,7 +28,7 @@ BARE_ROLLS = 3
 
 
 def _add_path_options(parser: argparse.ArgumentParser) -> list[argparse.Action]:
-    add = parser.add_argument_group("only without --bare").add_argument
+    add = parser.add_argument_group("only without --bare and --balancer").add_argument
     return [
         add("--nginx", action="store_true", help="phones use the guide's nginx, without TLS"),
         add("--chromium", action="store_true", help="a real browser arrives amid the crowd"),
@@ -39,7 +40,6 @@ def _add_path_options(parser: argparse.ArgumentParser) -> list[argparse.Action]:
 def _add_bare_options(parser: argparse.ArgumentParser) -> list[argparse.Action]:
     add = parser.add_argument_group("only with --bare").add_argument
     return [
-        add("--seconds", type=float, default=20, help="time over which a roll's taps are spread"),
         add("--peer", choices=["colyseus"], help="also measure this game server; needs npm"),
         add("--spread", action="store_true", help="phones scan the codes of all computers"),
         add("--hostile", type=int, default=0, help="more phones that never read, and keep asking"),
@@ -47,6 +47,12 @@ def _add_bare_options(parser: argparse.ArgumentParser) -> list[argparse.Action]:
         add("--kill", action="store_true", help="then kill the host"),
         add("--finish", action="store_true", help="then restart, add a computer, end, play again"),
     ]
+
+
+def _add_balancer_options(parser: argparse.ArgumentParser) -> list[argparse.Action]:
+    add = parser.add_argument_group("only with --balancer").add_argument
+    faults = [*crowd_cluster.FAULTS]
+    return [add("--faults", nargs="*", choices=faults, default=faults, help="default: all")]
 
 
 def parse_options() -> argparse.Namespace:
@@ -57,30 +63,42 @@ def parse_options() -> argparse.Namespace:
     add("--computers", type=int, choices=range(1, 8), default=1)
     add("--scan-seconds", type=float, help="time within which all phones scan the code")
     add("--rolls", type=int, help="end the game after so many rolls; with 0, once all have a seat")
-    add(
+    add_mode = parser.add_mutually_exclusive_group().add_argument
+    add_mode(
         "--bare", action="store_true", help="no page, lobby or timers, and three taps for each roll"
     )
+    add_mode(
+        "--balancer", choices=["haproxy"],
+        help="the taps of --bare at unattended servers behind one name, which then fail in turn",
+    )  # fmt: skip
+    seconds = add("--seconds", type=float, default=20, help="time for the three taps of a roll")
     add("--one-address", action="store_true", help="all phones share one IP address")
     add("--dir", type=Path, help="keep the nodes' data and logs in this new directory")
     add("--inside", type=json.loads, help=argparse.SUPPRESS)  # It holds the peer's results.
-    path_options, bare_options = _add_path_options(parser), _add_bare_options(parser)
+    allowed = {
+        "a match": _add_path_options(parser),
+        "--bare": [seconds, *_add_bare_options(parser)],
+        "--balancer": [seconds, *_add_balancer_options(parser)],
+    }
     options = parser.parse_args()
-    for action in path_options if options.bare else bare_options:
-        if getattr(options, action.dest) != action.default:
-            parser.error(
-                f"{action.option_strings[0]} {'excludes' if options.bare else 'needs'} --bare"
-            )
+    mode = "--bare" if options.bare else "--balancer" if options.balancer else "a match"
+    for action in chain(*allowed.values()):
+        if action not in allowed[mode] and getattr(options, action.dest) != action.default:
+            parser.error(f"{action.option_strings[0]} does not apply to {mode}")
+    is_match = mode == "a match"
     if options.scan_seconds is None:
         rate = BARE_SCANS_PER_SECOND if options.bare else crowd_match.SCANS_PER_SECOND
         options.scan_seconds = options.guests / rate
     if options.rolls is None:
-        options.rolls = BARE_ROLLS if options.bare else math.inf
-    if options.rolls < (fewest := 1 if options.bare else 0):
+        options.rolls = math.inf if is_match else BARE_ROLLS
+    if options.rolls < (fewest := 0 if is_match else 1):
         parser.error(f"--rolls must be at least {fewest}")
     if not 1 <= options.guests <= GUESTS_MAX - options.hostile:
         parser.error(f"choose 1 to {GUESTS_MAX} phones, with the hostile ones")
     if options.kill and options.computers < 4:
         parser.error("--kill needs at least 4 computers, or the table loses its quorum")
+    if options.balancer and options.computers != crowd_cluster.NODES:
+        parser.error(f"--balancer needs --computers {crowd_cluster.NODES}, as the guide's file has")
     return options
 
 
@@ -95,7 +113,8 @@ def main() -> None:
             if options.bare:
                 trio.run(crowd_rolls.measure, root, options)
             else:
-                exit_if_missed(*trio.run(crowd_match.measure, root, options))
+                measure = crowd_cluster.measure if options.balancer else crowd_match.measure
+                exit_if_missed(*trio.run(measure, root, options))
             return
         python = f"{platform.python_implementation()} {platform.python_version()}"
         report("setup", python=python, guests=options.guests, computers=options.computers)

@@ -10,7 +10,7 @@ import shutil
 import statistics
 import subprocess
 import time
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
 
@@ -27,7 +27,7 @@ from node.settings.table_rules import parse_params
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.web.state.feed import HEARTBEAT_SECONDS, LARGE_CROWD, LARGE_STALE_SECONDS
-from tests.harness.crowd_phones import Guest, ask_without_end, never_read, take_counts
+from tests.harness.crowd_phones import Code, Guest, ask_without_end, never_read, take_counts
 from tests.harness.data_dirs import create_data_dirs
 
 COLYSEUS = (
@@ -40,28 +40,17 @@ RULES = "betting_min_ms=0", "betting_max_ms=600000", "absent_ms=3600000", "hall=
 """The shooter rolls when every tap is answered, so no timer may come first."""
 
 
-class Evening:
-    """One run. Its public methods are the phases."""
+class Rounds:
+    """Phones that take seats at some computers, and bet on roll after roll."""
 
-    def __init__(self, root: Path, options: argparse.Namespace) -> None:
-        """Create the data directories of a table in `root`."""
-        self._root, self._options = root, options
-        roots = [root / str(number) for number in range(options.computers)]
-        _, data_dirs = create_data_dirs(roots, parse_params("craps", RULES)[0])
-        self.computers = [
-            Computer(f"computer {number}", data_dir, ("run", "--data", str(data_dir.root)))
-            for number, data_dir in enumerate(data_dirs)
-        ]
-        self._host = self.computers[0]
+    def __init__(self, computers: list[Computer], options: argparse.Namespace) -> None:
+        """Use `computers`, of which the first is the host."""
+        self.computers, self._host, self._options = computers, computers[0], options
         self._guests: list[Guest] = []
 
-    async def seat(self, nursery: trio.Nursery) -> None:
-        """Start the nodes, and let the phones arrive one after another."""
+    async def seat(self, codes: Sequence[Code], nursery: trio.Nursery) -> None:
+        """Let the phones arrive one after another, and scan `codes` in turn."""
         options = self._options
-        for computer in self.computers:
-            await computer.start()
-        codes = [await computer.show_code() for computer in self.computers]
-        codes = codes if options.spread else codes[:1]
         for number in range(options.guests + options.hostile):
             self._guests.append(Guest(number, codes[number % len(codes)], self._source(number)))
         numbers = {guest: number for number, guest in enumerate(self._guests)}
@@ -69,8 +58,7 @@ class Evening:
 
         async def arrive(guest: Guest) -> None:
             await trio.sleep(numbers[guest] * interval)
-            nursery.start_soon(guest.phone.run)
-            await guest.sit()
+            await self._enter(guest, nursery)
 
         seconds = await self._everyone(arrive)
         arrivals = (len(self._guests) - 1) * interval
@@ -81,8 +69,12 @@ class Evening:
                 nursery.start_soon(attack, guest.phone.server, self._source(number), query)
         del self._guests[options.guests :]
 
-    async def play(self, peer: Json) -> None:
-        """Measure undisturbed rolls, and compare them with the results of `peer`, if any."""
+    async def _enter(self, guest: Guest, nursery: trio.Nursery) -> None:
+        nursery.start_soon(guest.phone.run)
+        await guest.sit()
+
+    async def play(self, peer: Json) -> Json:
+        """Measure undisturbed rolls, and return the results, compared with any of `peer`."""
         turns, nodes = self._options.rolls * len(self._guests), [c.usage for c in self.computers]
         before = {node.pid: cpu_seconds(node.pid) for node in nodes}
         start, own_start, payouts, memory = trio.current_time(), time.process_time(), [], []
@@ -90,23 +82,76 @@ class Evening:
             await self._bet(self._options.seconds)
             payouts.append(await self._roll())
             memory.append(max(node.memory_info().rss for node in nodes) // 10**6)
-        cpu_s = max(cpu_seconds(pid) - used for pid, used in before.items())
+        cpu_ms = [1_000 * (cpu_seconds(pid) - used) / turns for pid, used in before.items()]
         costs = {
-            "cpu_ms_per_phone_and_roll": 1_000 * cpu_s / turns,
+            "cpu_ms_per_phone_and_roll": max(cpu_ms),
             "last_payout_s": statistics.median_high(payouts),
         }
-        taps = sorted(end - at for guest in self._guests for at, end in guest.taps if at >= start)
+        taps = self._taps_since(start)
         received = sum(guest.phone.browser.received for guest in self._guests)
-        self._report(
+        return self._report(
             "play",
             kb_per_phone_and_roll=received / turns / 1_000,
             **costs,
             **{f"{name}_ratio": cost / peer[name] for name, cost in costs.items() if peer},
+            cpu_ms_of_each_node=[round(each, 2) for each in cpu_ms],
             memory_mb_after_each_roll=memory,
             tap_p50_s=quantile(taps, 500),
             tap_p99_s=quantile(taps, 990),
             phones_cpu_share=(time.process_time() - own_start) / (trio.current_time() - start),
         )
+
+    def _source(self, number: int) -> str:
+        return phone_address(number, is_shared=self._options.one_address)
+
+    def _taps_since(self, start: float) -> list[float]:
+        """Return the seconds that each tap from the time `start` on has taken, shortest first."""
+        return sorted(end - at for guest in self._guests for at, end in guest.taps if at >= start)
+
+    def _report(self, phase: str, **values: object) -> Json:
+        """Print and return the results of a phase, with the phones' problems in it."""
+        report(phase, **(results := {**values, **take_counts(self._guests)}))
+        return results
+
+    async def _everyone(self, act: Callable[[Guest], Awaitable[object]]) -> float:
+        """Let all guests act at the same time, and return the seconds until the last is done."""
+        start = trio.current_time()
+        with trio.move_on_after(TIMEOUT_SECONDS):
+            async with trio.open_nursery() as nursery:
+                for guest in self._guests:
+                    nursery.start_soon(act, guest)
+            return trio.current_time() - start
+        raise TimeoutError(f"{take_counts(self._guests)}; {self._host.log_tail()}")
+
+    async def _bet(self, seconds: float) -> None:
+        await self._everyone(partial(Guest.bet, seconds=seconds))
+
+    async def _roll(self) -> float:
+        """Roll, and return the seconds from the shooter's tap to the last payout."""
+        view = await self._guests[0].see()
+        return await self._everyone(partial(Guest.watch_roll, roll=view["rolls"] + 1))
+
+
+class Evening(Rounds):
+    """One run. Its public methods are the phases."""
+
+    def __init__(self, root: Path, options: argparse.Namespace) -> None:
+        """Create the data directories of a table in `root`."""
+        self._root = root
+        roots = [root / str(number) for number in range(options.computers)]
+        _, data_dirs = create_data_dirs(roots, parse_params("craps", RULES)[0])
+        computers = [
+            Computer(f"computer {number}", data_dir, ("run", "--data", str(data_dir.root)))
+            for number, data_dir in enumerate(data_dirs)
+        ]
+        super().__init__(computers, options)
+
+    async def open(self) -> list[Code]:
+        """Start the nodes, and return the codes that the phones scan."""
+        for computer in self.computers:
+            await computer.start()
+        codes = [await computer.show_code() for computer in self.computers]
+        return codes if self._options.spread else codes[:1]
 
     async def suspend(self) -> None:
         """Suspend the host amid the bets. Time how long it then takes until all bets are shown."""
@@ -181,30 +226,6 @@ class Evening:
         await self._everyone(Guest.sit)
         await self._play_on("play again", everybody_seated_s=trio.current_time() - start)
 
-    def _source(self, number: int) -> str:
-        return phone_address(number, is_shared=self._options.one_address)
-
-    def _report(self, phase: str, **values: object) -> None:
-        report(phase, **values, **take_counts(self._guests))
-
-    async def _everyone(self, act: Callable[[Guest], Awaitable[object]]) -> float:
-        """Let all guests act at the same time, and return the seconds until the last is done."""
-        start = trio.current_time()
-        with trio.move_on_after(TIMEOUT_SECONDS):
-            async with trio.open_nursery() as nursery:
-                for guest in self._guests:
-                    nursery.start_soon(act, guest)
-            return trio.current_time() - start
-        raise TimeoutError(f"{take_counts(self._guests)}; {self._host.log_tail()}")
-
-    async def _bet(self, seconds: float) -> None:
-        await self._everyone(partial(Guest.bet, seconds=seconds))
-
-    async def _roll(self) -> float:
-        """Roll, and return the seconds from the shooter's tap to the last payout."""
-        view = await self._guests[0].see()
-        return await self._everyone(partial(Guest.watch_roll, roll=view["rolls"] + 1))
-
     async def _play_on(self, phase: str, **values: object) -> None:
         await self._bet(self._options.seconds)
         await self._host.wait_for_dice()
@@ -222,7 +243,7 @@ async def measure(root: Path, options: argparse.Namespace) -> None:
     evening = Evening(root, options)
     try:
         async with trio.open_nursery() as nursery:
-            await evening.seat(nursery)
+            await evening.seat(await evening.open(), nursery)
             await evening.play(options.inside)
             if options.suspend:
                 await evening.suspend()

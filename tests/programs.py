@@ -82,7 +82,9 @@ REQUIREMENTS = {
         "WebKitGTK's WebKitWebDriver, and Xvfb",
         {"WebKitWebDriver": "webkit2gtk-driver", "Xvfb": "xvfb"},
     ),
-    "servers": Requirement("mosquitto, nats-server, nginx, Caddy and coturn", SERVER_PACKAGES),
+    "servers": Requirement(
+        "mosquitto, nats-server, nginx, Caddy, HAProxy and coturn", SERVER_PACKAGES
+    ),
     "tinyproxy": Requirement("tinyproxy", {"tinyproxy": "tinyproxy-bin"}),
     "promtool": Requirement("promtool", {"promtool": "prometheus"}),
     "dnsmasq": Requirement("dnsmasq", {"dnsmasq": "dnsmasq-base"}),

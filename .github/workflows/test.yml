@@ -69,7 +69,7 @@ jobs:
         if: runner.os == 'Linux'
         run: |
           sudo apt-get update
-          sudo apt-get install --yes caddy coturn mosquitto nats-server nftables nginx strace
+          sudo apt-get install --yes caddy coturn haproxy mosquitto nats-server nftables nginx strace
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
       - name: Install BitCraps
         shell: bash

@@ -39,3 +39,14 @@ def test_crowd_benchmark_plays_an_evening_without_a_loss() -> None:
     assert phases["play"]["sockets_cut"] == 0
     assert phases["restart"]["sockets_cut"] >= 3
     assert phases["end"]["guests_in_csv"] == 3
+
+
+@pytest.mark.needs("nat-routers", "servers")
+def test_phones_behind_the_balancer_leave_a_node_that_has_lost_its_peers() -> None:
+    options = "--guests", "8", "--rolls", "1", "--seconds", "1", "--faults", "isolate"
+    phases = run_phases("--computers", "4", "--balancer", "haproxy", *options)
+    assert phases["play"]["cpu_ms_per_phone_and_roll_ratio"] > 0
+    assert phases["isolate"]["sockets_cut"] > 0
+    for count in "taps_lost", "proofs_missing", "bets_lost_or_doubled":
+        assert phases["isolate"][count] == 0, phases["isolate"]
+    assert phases["podium"]["nodes"] == 4

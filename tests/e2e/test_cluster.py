@@ -2,21 +2,18 @@
 
 import secrets
 from collections.abc import Iterator
-from contextlib import ExitStack, suppress
+from contextlib import ExitStack
 from pathlib import Path
-from typing import Any
 
 import pytest
 import trio
 
 from netsim.tiers.node.browser import Browser, Json
 from netsim.tiers.node.live_protocol import RefusedError
-from node.control.control_socket import query_node
-from node.control.requests import DecideAddress, GetView, LetBack, RemovePlayer, ResetInvite
-from node.errors import OperatorError
-from node.views.table import TableView
+from node.control.requests import DecideAddress, LetBack, RemovePlayer, ResetInvite
 from tests.harness.crowd_phones import Guest
 from tests.harness.unattended import Cluster, play_to_the_end, take_seat
+from tests.node.clusters import call, views, wait_for_votes
 from tests.node.processes import TIMEOUT_SECONDS, run_checked, wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.extended]
@@ -34,29 +31,6 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
             nodes.start(number)
         wait_for_votes(nodes, *ALL)
         yield nodes
-
-
-def call(cluster: Cluster, number: int, request: Any) -> Any:
-    return trio.run(query_node, cluster.data_dir(number).root, request)
-
-
-def views(cluster: Cluster, *numbers: int) -> list[TableView]:
-    """Return the views of these nodes, or none if one of them is between two tables."""
-    with suppress(OperatorError):
-        return [call(cluster, number, GetView()) for number in numbers]
-    return []
-
-
-def wait_for_votes(cluster: Cluster, *numbers: int) -> None:
-    """Wait until these nodes are healthy validators of one table."""
-
-    def have_votes() -> bool:
-        seen = views(cluster, *numbers)
-        is_one_table = len({view.chain for view in seen}) == 1
-        are_healthy = all(cluster.health(number) == "healthy" for number in numbers)
-        return is_one_table and are_healthy and all(view.own.votes for view in seen)
-
-    wait_until(have_votes)
 
 
 def as_visitor(

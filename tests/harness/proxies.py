@@ -1,13 +1,15 @@
 """Real reverse proxies, with the configurations in `docs/server`.
 
-Only the name, the ports, the certificate and the cache's directory differ from those files.
+Only the name, the addresses, the certificate, the user and the cache's directory differ from those
+files.
 """
 
 import re
 import tempfile
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
+from typing import NamedTuple
 
 from tests.harness.servers import Authority, Server, require_program, running_server
 from transport.base import Address
@@ -90,4 +92,42 @@ def caddy_proxy(
         homes = (f"XDG_{kind}_HOME={directory}" for kind in ("DATA", "CONFIG"))
         command = ["env", *homes, require_program("caddy"), "run"]
         with running_server(command, directory, address, f"https://{address}") as running:
+            yield running
+
+
+class Backend(NamedTuple):
+    """A node behind HAProxy: its server for phones, and the port of `/health` on that host."""
+
+    guests: Address
+    health_port: int
+
+
+@contextmanager
+def haproxy(
+    authority: Authority | None, address: Address, backends: Sequence[Backend]
+) -> Iterator[Server]:
+    """Serve up to four nodes at `address`. Without an `authority`, there is no TLS."""
+
+    def server_line(line: re.Match[str]) -> str:
+        if (number := int(line["number"])) > len(backends):
+            return ""
+        guests, health_port = backends[number - 1]
+        options = line["options"].replace("port 9777", f"port {health_port}")
+        return f"{line['name']} {guests}{options}"
+
+    config = (SERVER_FILES / "haproxy.cfg").read_text("utf-8")
+    config = re.sub(
+        r"(?P<name>server \w+) 10.0.0.(?P<number>\d):7777(?P<options>.*)", server_line, config
+    )
+    config = re.sub("(user|group) haproxy", "", config).replace("bind :443", f"bind {address}")
+    with tempfile.TemporaryDirectory() as directory:
+        if authority is None:
+            config, url = re.sub(" ssl crt .*", "", config), f"http://{address}"
+        else:
+            pem = b"".join(file.read_bytes() for file in authority.issue(address.host))
+            Path(directory, f"{NAME}.pem").write_bytes(pem)
+            config, url = config.replace("/etc/haproxy", directory), f"https://{address}"
+        Path(directory, "haproxy.cfg").write_text(config)
+        command = [require_program("haproxy"), "-db", "-f", "haproxy.cfg"]
+        with running_server(command, directory, address, url) as running:
             yield running

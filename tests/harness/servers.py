@@ -31,6 +31,7 @@ POLL_SECONDS = 0.02
 BINDING_REQUEST = bytes.fromhex("000100002112a442") + bytes(12)
 PACKAGES = {
     "caddy": "caddy",
+    "haproxy": "haproxy",
     "mosquitto": "mosquitto",
     "nats-server": "nats-server",
     "nginx": "nginx",

@@ -6,7 +6,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect
 
 from tests.node.web.apps import TIMEOUT_SECONDS
-from tests.node.web.conftest import GUEST_INVITES, PHONE, Party, Visit
+from tests.node.web.conftest import GUEST_INVITES, PHONE, TAP_JS, Party, Visit
 from tests.node.web.playing import bet_on_field
 
 FRAME_IS_LOADED_JS = """() => {
@@ -16,6 +16,7 @@ FRAME_IS_LOADED_JS = """() => {
 }"""
 VERIFIED = "Verified on this device: the table signed it."
 TIMEOUT_MS = TIMEOUT_SECONDS * 1000
+TAPS_MAX = 2_000
 
 
 def ask_to_restore(phone: Page, name: str) -> None:
@@ -47,6 +48,20 @@ def ask_for_seat(phone: Page, name: str) -> Page:
     return phone
 
 
+def wait_for_seat(phone: Page) -> None:
+    phone.locator("#players .me:not(.watching)").wait_for(state="attached")
+    phone.locator("#primary").wait_for()
+
+
+def play_to_the_podium(phone: Page) -> None:
+    for _ in range(TAPS_MAX):
+        if phone.locator("#results").count():
+            return
+        phone.locator("#primary").evaluate(TAP_JS)
+        phone.wait_for_timeout(100)
+    pytest.fail("the match does not end")
+
+
 def seated(visit: Visit, party: Party, name: str) -> Page:
     """Return the page of a guest whose first bet has a verified receipt."""
     phone = sit_down(visit, party.guest_url, name)
@@ -57,6 +72,19 @@ def seated(visit: Visit, party: Party, name: str) -> Page:
     phone.locator("#sheet .close").click()
     expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
     return phone
+
+
+@pytest.fixture
+def remote(browser: Browser) -> Iterator[Page]:
+    """A phone that accepts the test certificates. A JavaScript error fails the test."""
+    errors: list[str] = []
+    with browser.new_context(
+        viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True
+    ) as context:
+        context.set_default_timeout(TIMEOUT_MS)
+        context.on("weberror", lambda error: errors.append(str(error.error)))
+        yield context.new_page()
+    assert errors == []
 
 
 @pytest.fixture

@@ -2,7 +2,7 @@
 
 import re
 import ssl
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from contextlib import AbstractContextManager, ExitStack, closing
 from functools import partial
 from http.client import HTTPSConnection
@@ -24,8 +24,10 @@ from tests.harness.servers import Authority, Server
 from tests.node.processes import messages, wait_until
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player
-from tests.node.web.conftest import PHONE, Visit, start_node
-from tests.node.web.phones import TIMEOUT_MS, ask_for_seat
+from tests.node.web.conftest import Visit, start_node
+from tests.node.web.phones import ask_for_seat, remote
+
+__all__ = ["remote"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.process, pytest.mark.page_modules]
 
@@ -60,19 +62,6 @@ MISTAKES = {
     "does not know this name or path (status 404)": (r"proxy_pass .*", "return 404;"),
 }
 """What the check says after each substitution in the configuration of nginx."""
-
-
-@pytest.fixture
-def remote(browser: Browser) -> Iterator[Page]:
-    """A phone that accepts the test certificates. A JavaScript error fails the test."""
-    errors: list[str] = []
-    with browser.new_context(
-        viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True
-    ) as context:
-        context.set_default_timeout(TIMEOUT_MS)
-        context.on("weberror", lambda error: errors.append(str(error.error)))
-        yield context.new_page()
-    assert errors == []
 
 
 def guest_port(data_dir: Path) -> int:

@@ -3,31 +3,16 @@
 from pathlib import Path
 
 import pytest
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
 
 from tests.harness.unattended import SHORT_MATCH, unattended_server
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.conftest import TAP_JS, Visit
-from tests.node.web.phones import ask_for_seat
+from tests.node.web.conftest import Visit
+from tests.node.web.phones import ask_for_seat, play_to_the_podium, wait_for_seat
 
 pytestmark = pytest.mark.extended
 
 WAITS_MS = {"auto_start.COUNTDOWN_MS": 3_000, "auto_start.PODIUM_COUNTDOWN_MS": 600_000}
-TAPS_MAX = 2_000
-
-
-def wait_for_seat(phone: Page) -> None:
-    phone.locator("#players .me:not(.watching)").wait_for(state="attached")
-    phone.locator("#primary").wait_for()
-
-
-def play_to_the_podium(phone: Page) -> None:
-    for _ in range(TAPS_MAX):
-        if phone.locator("#results").count():
-            return
-        phone.locator("#primary").evaluate(TAP_JS)
-        phone.wait_for_timeout(100)
-    pytest.fail("the match does not end")
 
 
 def test_lone_visitor_plays_and_the_next_gets_a_new_match_under_the_same_name(
