@@ -164,8 +164,12 @@ class Hall(Rounds):
         await machine.see(lambda view: view.height >= height)
         await machine.wait_for_vote()
         back_s = trio.current_time() - start
-        self._report(fault, slowest_tap_s=taps[-1], last_payout_s=payout_s, votes_again_s=back_s)
-        self.targets.append(Target(f"slowest_tap_s of {fault}", taps[-1], FAULTS[fault]))
+        times = {"slowest_tap_s": taps[-1], "last_payout_s": payout_s, "votes_again_s": back_s}
+        has_missed_all = not self._report(fault, **times)["sockets_cut"]
+        self.targets += (
+            Target(f"slowest_tap_s of {fault}", taps[-1], FAULTS[fault]),
+            Target(f"whether {fault} has met no phone", has_missed_all, 0),
+        )
         await trio.sleep(RECOVERY_SECONDS)
 
     async def end(self) -> None:

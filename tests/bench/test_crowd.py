@@ -43,7 +43,7 @@ def test_crowd_benchmark_plays_an_evening_without_a_loss() -> None:
 
 @pytest.mark.needs("nat-routers", "servers")
 def test_phones_behind_the_balancer_leave_a_node_that_has_lost_its_peers() -> None:
-    options = "--guests", "8", "--rolls", "1", "--seconds", "1", "--faults", "isolate"
+    options = "--guests", "20", "--rolls", "1", "--seconds", "1", "--faults", "isolate"
     phases = run_phases("--computers", "4", "--balancer", "haproxy", *options)
     assert phases["play"]["cpu_ms_per_phone_and_roll_ratio"] > 0
     assert phases["isolate"]["sockets_cut"] > 0

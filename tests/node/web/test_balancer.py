@@ -65,7 +65,6 @@ def test_page_plays_on_while_each_node_restarts_and_without_the_host(
             for number in ALL
         ]
         wait_for_votes(cluster, *ALL)
-        px = stack.enter_context(haproxy(authority, address, backends))
         # HAProxy prefers its last server for 127.0.0.1, so the page starts at the host.
         balancer = stack.enter_context(haproxy(authority, address, backends[::-1]))
         assert_address_works(cluster, url, *ALL)
