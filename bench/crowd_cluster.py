@@ -8,6 +8,7 @@ page, and then make the taps of `--bare`, so that both runs do the same work wha
 import argparse
 import re
 import secrets
+import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -199,7 +200,8 @@ async def _run(
         try:
             code = await hall.open()
             backends = [Backend(Address(each.host, PORTS[0]), HEALTH_PORT) for each in machines]
-            stack.enter_context(haproxy(None, PROXY_ADDRESS, backends))
+            balancer = stack.enter_context(haproxy(None, PROXY_ADDRESS, backends))
+            stack.callback(shutil.copy, balancer.log, root / "haproxy.log")
             async with trio.open_nursery() as nursery:
                 await hall.seat([code], nursery)
                 costs = await hall.play(single)
