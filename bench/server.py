@@ -18,7 +18,7 @@ import trio
 from bench import print_interpreter
 from bench.targets import Target, exit_if_missed
 from tests.harness.crowd_phones import Guest
-from tests.harness.unattended import SHORT_MATCH, Server, unattended_server, visit
+from tests.harness.unattended import SHORT_MATCH, UnattendedServer, unattended_server, visit
 
 GROWTH_MAX = {"seat_seconds": 1.3, "memory_mib": 1.05, "open_files": 1.1}
 """How many times as much the last quarter may take as the second."""
@@ -33,7 +33,7 @@ class Sample(NamedTuple):
     open_files: int
 
 
-async def play(server: Server, matches: int, phones: int) -> list[Sample]:
+async def play(server: UnattendedServer, matches: int, phones: int) -> list[Sample]:
     """Play the matches, and return a sample for each."""
     process, samples = psutil.Process(server.process.pid), []
     for match in range(matches):

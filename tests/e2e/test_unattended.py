@@ -15,7 +15,7 @@ from node.storage.table_file import load_table, params_of
 from tests.harness.crowd_phones import Guest
 from tests.harness.unattended import (
     SHORT_MATCH,
-    Server,
+    UnattendedServer,
     play_to_the_end,
     take_seat,
     unattended_server,
@@ -26,7 +26,7 @@ from tests.node.processes import TIMEOUT_SECONDS, run_checked
 pytestmark = pytest.mark.process
 
 
-def as_visitor(server: Server, number: int, *, finishes: bool = False) -> Json:
+def as_visitor(server: UnattendedServer, number: int, *, finishes: bool = False) -> Json:
     """Take a seat, and return the view of that moment. With `finishes`, play the match too."""
 
     async def come_and_go() -> Json:

@@ -31,7 +31,7 @@ RETRY_SECONDS = 0.05
 START_SECONDS = 60
 
 
-class Server:
+class UnattendedServer:
     """A running `bitcraps host --unattended`, or `join`.
 
     Attributes:
@@ -60,7 +60,7 @@ class Server:
 @contextmanager
 def unattended_server(
     root: Path, *options: str, waits_ms: Mapping[str, int] = NO_COUNTDOWN, invite: str = ""
-) -> Iterator[Server]:
+) -> Iterator[UnattendedServer]:
     """Run a server in the data directory `root`, and kill it on exit. Its log is `root.log`.
 
     `waits_ms` replaces constants of `node.group`, so that a caller need not wait for countdowns.
@@ -85,7 +85,7 @@ def unattended_server(
         ) as process,
     ):  # fmt: skip
         try:
-            yield Server(process, data_dir)
+            yield UnattendedServer(process, data_dir)
         finally:
             process.kill()
 
@@ -106,7 +106,7 @@ class Cluster:
         waits_ms: Mapping[str, int] = NO_COUNTDOWN,
     ) -> None:
         """Write a secret into the directory `root`, and start no node yet."""
-        self.nodes: dict[int, Server] = {}
+        self.nodes: dict[int, UnattendedServer] = {}
         self.secret = root / "secret"
         self.secret.write_text(secrets.token_hex(32))
         self._stack, self._root, self._url = stack, root, url
@@ -130,7 +130,7 @@ class Cluster:
             time.sleep(RETRY_SECONDS)
         return found[1]
 
-    def start(self, number: int, *options: str) -> Server:
+    def start(self, number: int, *options: str) -> UnattendedServer:
         """Start a node, or kill and restart it. Return once it has printed the phones' link."""
         if number in self.nodes:
             self.kill(number)

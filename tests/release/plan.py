@@ -402,6 +402,7 @@ _TARGET_JOBS = [
     Job("proofs", (*MODULE, "bench.proofs")),
     Job("bluetooth", (*MODULE, "bench.bluetooth")),
     Job("flood", (*MODULE, "bench.flood")),
+    Job("server", (*MODULE, "bench.server")),
     Job("pages", (*MODULE, "bench.web", "--only", "node")),
 ]
 _AGREEMENT_JOBS = [Job("all", (*MODULE, "bench.agreement", "--validators", "16", "31"))]
