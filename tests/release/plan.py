@@ -101,7 +101,7 @@ SINGLE_RUNS = ("processes", "thousand", "tenthousand")
 
 TEST_PROGRAMS = (
     "npm", "chromium", "firefox-esr", "WebKitWebDriver", "Xvfb", "nft", "mosquitto", "nats-server",
-    "nginx", "caddy", "turnserver", "strace",
+    "nginx", "caddy", "haproxy", "turnserver", "strace",
 )  # fmt: skip
 """Without one of these, the extended tests would fail, hours after the check has started."""
 
