@@ -2,6 +2,7 @@
 
 import enum
 import errno
+import os
 import re
 import sys
 import unicodedata
@@ -104,7 +105,9 @@ class FolderError(OperatorError):
 
     def __init__(self, folder: Path, cause: str) -> None:
         """Create the error for the data directory `folder`."""
-        super().__init__(cause, hint="choose another folder with --data")
+        is_full = os.strerror(errno.ENOSPC) in cause
+        hint = "free some space on that disk" if is_full else "choose another folder with --data"
+        super().__init__(cause, hint=hint)
         self.folder = folder
 
 

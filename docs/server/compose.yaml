@@ -7,7 +7,7 @@ services:
     build:
       context: ../..
       dockerfile: docs/server/Dockerfile
-    command: ["--preset", "match", "--public-url", "https://${DOMAIN:?set DOMAIN in .env}"]
+    command: ["--nickname", "Dealer", "--preset", "match", "--public-url", "https://${DOMAIN:?set DOMAIN in .env}"]
     network_mode: host
     volumes:
       - data:/var/lib/bitcraps

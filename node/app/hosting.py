@@ -171,7 +171,7 @@ def _last_game(games: Sequence[StoredGame], group: bytes) -> StoredGame | None:
 def _table_to_resume(node: Node, game: StoredGame | None) -> Table | None:
     """Return the table of a server's last game, unless a lobby must take its place.
 
-    The nodes of a cluster return to a table that has ended too, because they meet there.
+    A table that has ended still has its podium, and the nodes of a cluster meet there.
     """
     if game is None or game.table is None:
         return None
@@ -182,4 +182,4 @@ def _table_to_resume(node: Node, game: StoredGame | None) -> Table | None:
         return None
     if node.options.unattended and node.options.unattended.cluster_secret:
         return game.table
-    return game.unfinished_table if len(names) == 1 else None
+    return game.table if len(names) == 1 and not game.is_superseded else None

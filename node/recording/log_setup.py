@@ -71,7 +71,7 @@ Short numbers, such as a peer's slot, do not match.
 _FIELD = re.compile(r" (\w+)=%[-+.0-9]*([sdfr])(?= |$)", re.ASCII)
 """Matches a field in a log format string, such as ` peer=%d`."""
 _BARE_VALUE = re.compile(r'[^\s"=\\]+')
-_PAIR = re.compile(r'(\w+)=("(?:[^"\\]|\\.)*"|[^\s"=]+)')
+_PAIR = re.compile(r'(?<!\S)(\w+)=("(?:[^"\\]|\\.)*"|[^\s"=]+)')
 """Matches a name and its value in a line of logfmt."""
 
 

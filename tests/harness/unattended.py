@@ -203,5 +203,6 @@ async def visit(guests: Sequence[Guest]) -> float:
             for guest in guests:
                 playing.start_soon(play_to_the_end, guest)
         await guests[0].fetch_podium()
+        guests[0].phone.browser.close_idle()
         phones.cancel_scope.cancel()
     return seconds

@@ -125,6 +125,12 @@ class Browser:
         self._headers = [("Authorization", f"Bearer {token}")] if token else []
         self._idle = defaultdict[str, list[trio.SocketStream]](list)
 
+    def close_idle(self) -> None:
+        """Close the connections that are kept alive."""
+        while self._idle:
+            for stream in self._idle.popitem()[1]:
+                stream.socket.close()
+
     async def fetch(self, address: str, method: str, path: str, body: bytes = b"") -> Any:  # noqa: ANN401
         """Make a request, and return the decoded JSON of its response."""
         return msgspec.json.decode(await self.download(address, method, path, body))

@@ -234,5 +234,7 @@ export function outageOf({ connectionError, disconnectedAt, view }) {
   /** @type {[number, "expired" | "lost"]} */
   const [limitMs, key] = isOwner ? [EXPIRED_AFTER_MS, "expired"] : [lostAfterMs, "lost"];
   if (!connectionError) return "";
-  return performance.now() - disconnectedAt > limitMs ? key : "reconnecting";
+  // A server has no other QR code, and restores no seat, so its guests can only wait.
+  const mayAct = isOwner || !view?.has_one_operator;
+  return mayAct && performance.now() - disconnectedAt > limitMs ? key : "reconnecting";
 }
