@@ -105,9 +105,10 @@ class FolderError(OperatorError):
 
     def __init__(self, folder: Path, cause: str) -> None:
         """Create the error for the data directory `folder`."""
-        is_full = os.strerror(errno.ENOSPC) in cause
-        hint = "free some space on that disk" if is_full else "choose another folder with --data"
-        super().__init__(cause, hint=hint)
+        if os.strerror(errno.ENOSPC) in cause:
+            super().__init__(cause, hint="free some space on that disk")
+        else:
+            super().__init__(cause, hint="choose another folder with --data")
         self.folder = folder
 
 
