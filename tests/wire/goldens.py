@@ -74,6 +74,7 @@ from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.group.presence import (
     AddressRule,
     Answer,
+    Choice,
     Chunk,
     ClusterStatus,
     Computer,
@@ -416,7 +417,7 @@ def frames() -> list[Golden]:
 
 
 def _cluster_status(terms: Terms, removed: Entry) -> ClusterStatus:
-    choices = (
+    choices: tuple[Choice, ...] = (
         PublicLink("https://craps.example.org", SECRET), NextTerms(terms), Removal(removed, 1),
         AddressRule("203.0.113.7", "blocked"),
     )  # fmt: skip
