@@ -18,11 +18,21 @@ import trio
 from bench import print_interpreter
 from bench.targets import Target, exit_if_missed
 from tests.harness.crowd_phones import Guest
-from tests.harness.unattended import SHORT_MATCH, UnattendedServer, unattended_server, visit
+from tests.harness.unattended import (
+    NO_COUNTDOWN,
+    SHORT_MATCH,
+    UnattendedServer,
+    unattended_server,
+    visit,
+)
 
 GROWTH_MAX = {"seat_seconds": 1.3, "memory_mib": 1.05, "open_files": 1.1}
 """How many times as much the last quarter may take as the second."""
 MATCH_SECONDS_MAX = 120
+WAITS = NO_COUNTDOWN | {"table_place.ALONE_SECONDS": 0}
+"""A sole computer stays at a table for 7 s, which is longer than these matches, and would hide the
+time that it needs to start the next.
+"""
 
 
 class Sample(NamedTuple):
@@ -54,7 +64,7 @@ def main() -> None:
     print_interpreter()
     with tempfile.TemporaryDirectory() as directory:
         root = Path(directory) / "server"
-        with unattended_server(root, *SHORT_MATCH) as server:
+        with unattended_server(root, *SHORT_MATCH, waits_ms=WAITS) as server:
             samples = trio.run(play, server, arguments.matches, arguments.phones)
         disk_bytes = sum(path.stat().st_size for path in root.rglob("*") if path.is_file())
     size = len(samples) // 4

@@ -34,6 +34,8 @@ def test_lone_visitor_plays_and_the_next_gets_a_new_match_under_the_same_name(
         wait_for_seat(second)
         play_to_the_podium(second)
     with unattended_server(root, *SHORT_MATCH, waits_ms=WAITS_MS):
+        second.reload()  # The podium has outlasted the restart.
+        second.locator("#results").get_by_role("button", name="Again").click()
         expect(second.locator("#results")).to_have_count(0, timeout=40_000)
         wait_for_seat(second)
         second.goto("about:blank")
