@@ -149,6 +149,7 @@ def _check_notices(view: Json, truth: Truth) -> None:
         require(f" {stack:,}." in view["welcome_text"], "a welcome with another stack")
     is_finished = view.get("match") and view["match"]["is_over"]
     require(is_finished or not view["is_disputed"], "a dispute over an unfinished match")
+    require(not view["has_one_operator"], "one operator, although each node has its own owner")
     voters = {player["name"] for player in truth.players if player["votes"]}
     require(voters.issuperset(view["offline"]), "an offline validator that is no validator")
     shortfall = 2 * len(voters) // 3 + 1 - len(voters) + len(view["offline"])

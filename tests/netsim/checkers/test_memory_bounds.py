@@ -82,13 +82,13 @@ def test_replica_object_count_does_not_grow_under_flood_of_any_frame_type() -> N
     network, growth = table.network, {}
     for frame_type in JUNK_BUILDERS:
         object_counts = []
-        for _ in range(2):
+        for _ in range(3):  # Few random frames hit a bounded window, so it takes two to fill it.
             for _ in range(FRAMES):
                 network.transmit(3, 0, junk_frame(flooders[-1], 0, frame_type))
                 network.run(network.now_ms + 2)
             network.run(network.now_ms + 500)
             object_counts.append(count_objects(table.replicas[0]))
-        growth[frame_type.name] = object_counts[1] - object_counts[0]
+        growth[frame_type.name] = object_counts[-1] - object_counts[-2]
     assert max(growth.values()) < GROWTH_MAX, growth
 
 
