@@ -15,7 +15,7 @@ def archive_old_games(
 ) -> None:
     """Move the tables and results of all but the `kept` latest games of a group to the archive.
 
-    Games in which no chips changed hands are counted apart, so that they displace no others.
+    Games that had no player are counted separately, so that they displace no others.
     `running` is the id of a game that stays in any case. The caller holds the lock of the data
     directory, and runs no table. The next call finishes the work of an interrupted one.
 
@@ -24,7 +24,7 @@ def archive_old_games(
     """
     held = sorted(results.held(group), key=lambda each: each.summary.time_ms)
     newest_first = dict.fromkeys(each.summary.game for each in reversed(held))
-    played = {each.summary.game for each in held if any(p.net for p in each.summary.players)}
+    played = {each.summary.game for each in held if any(p.has_played for p in each.summary.players)}
     empty = [game for game in newest_first if game not in played]
     old = {*[game for game in newest_first if game in played][kept:], *empty[kept:]} - {running}
     tables = dict.fromkeys(each.summary.chain_id for each in held if each.summary.game in old)

@@ -1,5 +1,6 @@
 """What an unattended server decides by itself (PROTOCOL 15.8), with a real node on loopback."""
 
+import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -174,9 +175,23 @@ async def test_old_games_move_to_an_archive_that_is_a_data_directory(tmp_path: P
             await next_game(host)
             chains.append(host.table.runtime.table.chain_id)
         data_dir = host.node.data_dir
-        for directory, expected in (DataDir(data_dir.archive), chains[:2]), (data_dir, chains[2:]):
+        kept = [chains[0], *chains[2:]]  # Games without a player do not displace Ann's.
+        for directory, expected in (DataDir(data_dir.archive), [chains[1]]), (data_dir, kept):
             stored = await trio.to_thread.run_sync(ResultStore, directory.results, b"")
             assert {held.summary.chain_id for held in stored.all()} == {*expected}
             assert directory.table_ids() == sorted(expected)
-        assert host.node.results.labels.choices == tuple(chains[2:])
-        assert len(host.node.results.all()) == 3
+        assert host.node.results.labels.choices == tuple(kept)
+        assert len(host.node.results.all()) == len(kept)
+    await trio.to_thread.run_sync(assert_archive_keeps_its_own_copy, data_dir, chains[1])
+
+
+def assert_archive_keeps_its_own_copy(data_dir: DataDir, chain_id: bytes) -> None:
+    """Archive a result once more, as when another node of the cluster has sent it back."""
+    archive = DataDir(data_dir.archive).results
+    (archived,) = archive.iterdir()
+    shutil.copy(archived, data_dir.results)
+    results = ResultStore(data_dir.results, b"")
+    archived.write_bytes(b"the first copy")
+    results.move_out([chain_id], archive)
+    assert archived.read_bytes() == b"the first copy"
+    assert not (data_dir.results / archived.name).exists()
