@@ -38,7 +38,7 @@ LINK_PORT, HEALTH_PORT = 8777, 9777
 FAULTS = {"kill-host": 5, "kill": 5, "isolate": 20, "unplug": 20}
 """The most seconds that a tap may take after each fault.
 
-Each strikes another node, in this order, because a node that has returned has no phones. One that
+Each affects another node, in this order, because a node that has returned has no phones. One that
 is isolated still reaches the balancer. One that is unplugged reaches nobody, like a dead machine.
 """
 CPU_RATIO_MAX, CPU_GUESTS_MIN = 0.7, 1_000
@@ -145,7 +145,7 @@ class Hall(Rounds):
         await take_seat(guest)
 
     async def suffer(self, fault: str) -> None:
-        """Let a fault strike amid the bets, and roll. Then wait until the node votes again."""
+        """Inject a fault while the phones bet, and roll. Then wait until the node votes again."""
         machine, start = self._machines[[*FAULTS].index(fault)], trio.current_time()
         is_kill = fault in {"kill-host", "kill"}
         with ExitStack() as stack:

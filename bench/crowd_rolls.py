@@ -132,8 +132,8 @@ class Rounds:
         return await self._everyone(partial(Guest.watch_roll, roll=view["rolls"] + 1))
 
 
-class Evening(Rounds):
-    """One run. Its public methods are the phases."""
+class DirectRun(Rounds):
+    """One run in which the phones reach the nodes directly. Its public methods are the phases."""
 
     def __init__(self, root: Path, options: argparse.Namespace) -> None:
         """Create the data directories of a table in `root`."""
@@ -240,23 +240,23 @@ class Evening(Rounds):
 
 async def measure(root: Path, options: argparse.Namespace) -> None:
     """Run the phases that `options` select, and stop the nodes."""
-    evening = Evening(root, options)
+    run = DirectRun(root, options)
     try:
         async with trio.open_nursery() as nursery:
-            await evening.seat(await evening.open(), nursery)
-            await evening.play(options.inside)
+            await run.seat(await run.open(), nursery)
+            await run.play(options.inside)
             if options.suspend:
-                await evening.suspend()
+                await run.suspend()
             if options.kill:
-                await evening.kill()
+                await run.kill()
             if options.finish:
-                await evening.restart()
-                await evening.add_computer()
-                await evening.end()
-                await evening.play_again()
+                await run.restart()
+                await run.add_computer()
+                await run.end()
+                await run.play_again()
             nursery.cancel_scope.cancel()
     finally:
-        for computer in evening.computers:
+        for computer in run.computers:
             await computer.stop()
 
 

@@ -337,7 +337,7 @@ def join(
 
 
 def _node_nickname(_user_name: str | None) -> str:
-    """The machines of a cluster tend to have the same user name, and a table's names differ."""
+    """Make up a nickname. Those at a table must differ, and servers often share a user name."""
     return f"Server {secrets.token_hex(3)}"
 
 

@@ -96,7 +96,7 @@ class Cluster:
         """The terms of the next game, or None until this node has heard of them."""
         return next((choice.terms for choice in self.choices(NextTerms)), None)
 
-    def found(self, code: bytes, terms: Terms, now_ms: int) -> None:
+    def set_host_choices(self, code: bytes, terms: Terms, now_ms: int) -> None:
         """Set the host's terms, and its link unless there is one. Raises `OperatorError`."""
         if not any(self.choices(PublicLink)):
             # This node may have lost its file, so any reset at another node must count as later.
@@ -140,7 +140,7 @@ class Cluster:
         for choice in self.choices(Removal):
             entry = choice.entry
             if not choice.is_removed:
-                roster = roster.restore(entry.identity)
+                roster = roster.cancel_removal(entry.identity)
             elif entry.identity != own_identity and not roster.is_removed(entry.identity):
                 roster = roster.remove([entry])
         return roster

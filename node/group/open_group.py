@@ -186,7 +186,7 @@ class OpenGroup:
         path = self.player.data_dir.cluster(self.id)
         cluster = Cluster(settings.cluster_secret, self.id, self.public_url, path)
         if settings.terms is not None:
-            cluster.found(self.phone_secret, settings.terms, wall_clock_ms())
+            cluster.set_host_choices(self.phone_secret, settings.terms, wall_clock_ms())
         self.cluster, self.quorum_lost_ms = cluster, -math.inf
         self._apply_decisions(cluster)
 

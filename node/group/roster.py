@@ -165,7 +165,7 @@ class Roster(Record, frozen=True, dict=True, gc=True):
         renewed = self.reset_links(salt) if self.served_url else replace(self, public_salt=salt)
         return replace(renewed, served_url=url)
 
-    def restore(self, identity: bytes) -> Self:
+    def cancel_removal(self, identity: bytes) -> Self:
         """Take one key off the removed list."""
         return replace(self, removed=tuple(e for e in self.removed if e.identity != identity))
 

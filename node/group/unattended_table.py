@@ -22,13 +22,13 @@ from node.group.presence import Presence, Terms
 from node.group.roster import Entry
 from node.group.stall_watch import StallWatch
 from node.group.unattended import Abandonment
-from node.replica.membership import APPROVAL_MS, Approval, EndGame, Membership, Motion
+from node.replica.membership import EndGame, Membership, Motion
 from node.runtime.runtime import ProtocolRuntime
 from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
 
-PATIENCE_MS = 10_000
+CONSENT_TIMEOUT_MS = 10_000
 """How long a game that is due waits for a node that is linked and has not agreed to it."""
 
 Press = Callable[[Screen, Terms, Sequence[bytes]], None]
@@ -50,8 +50,8 @@ class UnattendedTable:
         self._group, self._runtime, self._stall = group, runtime, stall
         self._other_tables, self._present = other_tables, present
         self._due_ms: int | None = None  # Since when the next game has been due.
+        # The terms and the other founders to which this node has last agreed.
         self._agreed: tuple[Terms, frozenset[bytes]] | None = None
-        self._followed: set[Approval] = set()
 
     @property
     def _membership(self) -> Membership:
@@ -69,20 +69,21 @@ class UnattendedTable:
         return self._due_ms is not None
 
     @property
-    def _outsiders(self) -> int:
+    def _nodes_elsewhere(self) -> int:
         """How many nodes of the cluster are linked to this one, and not at its table."""
         heard = self._group.peers.heard().values()
         return sum(not peer.is_member and self._group.enrolls(status) for peer, status in heard)
 
     @property
     def _founders_needed(self) -> int:
-        """A quorum of the table's computers. Outsiders count, because they will join the game.
+        """How many of this table's computers must agree to the next game.
 
-        They could count for both sides of a partition, so it also takes a majority.
+        Together with the nodes elsewhere, which will join that game, they must make a quorum.
+        Both sides of a partition could count those nodes, so they must also be a majority.
         """
         membership = self._membership
         count = sum(not membership.is_removed(slot) for slot in membership.computer_slots)
-        return max(quorum(count) - self._outsiders, count // 2 + 1)
+        return max(quorum(count) - self._nodes_elsewhere, count // 2 + 1)
 
     @property
     def has_quorum(self) -> bool:
@@ -107,13 +108,12 @@ class UnattendedTable:
                     has_player=self.has_player or any(status.has_player for status in others),
                     is_held=self._is_paused_by_operator or not self.has_quorum,
                 )  # fmt: skip
-                motions = self._motions_of_others()
-                if abandonment.is_abandoned(monotonic_ms()) and self._may_approve(EndGame()):
-                    log.info("game abandoned height=%d", runtime.replica.final.height)
-                    motions.append(EndGame())
-                if motions:
+                is_abandoned = abandonment.is_abandoned(monotonic_ms())
+                if motions := self._motions_to_approve(is_abandoned=is_abandoned):
+                    if is_abandoned:
+                        log.info("game abandoned height=%d", runtime.replica.final.height)
                     with unless_results_are_lost():
-                        await runtime.submit(tuple(dict.fromkeys(motions)))
+                        await runtime.submit(motions)
                 await wait_for_tick()
 
     @property
@@ -122,23 +122,20 @@ class UnattendedTable:
         own = {self._group.identity, *self._present()}
         return slot is not None and self._membership.identity_of(slot) in own
 
-    @property
-    def _approvals(self) -> list[Approval]:
-        now_ms = self._runtime.replica.final.time_ms
-        return [each for each in self._membership.approvals if now_ms < each.time_ms + APPROVAL_MS]
+    def _motions_to_approve(self, *, is_abandoned: bool) -> tuple[Motion, ...]:
+        """Return the motions that the cluster wants, and that lack this node's approval.
 
-    def _may_approve(self, motion: Motion) -> bool:
-        me = self._runtime.replica.player
-        has_approved = any((each.approver, each.motion) == (me, motion) for each in self._approvals)
-        return me is not None and self._membership.may_approve(me) and not has_approved
-
-    def _motions_of_others(self) -> list[Motion]:
-        """Return the motions that enrolled nodes have newly approved, and this one has not."""
-        enrolled = {self._membership.slot_of(key_id(key)) for key in self._present()}
-        approvals = [each for each in self._approvals if each.approver in enrolled]
-        new = [each.motion for each in approvals if each not in self._followed]
-        self._followed = {*approvals}
-        return [*filter(self._may_approve, new)]
+        It wants each motion that one of its nodes has approved, and the end of an abandoned game.
+        """
+        membership, replica = self._membership, self._runtime.replica
+        if replica.player is None or not membership.may_approve(replica.player):
+            return ()
+        enrolled = {membership.slot_of(key_id(key)) for key in self._present()}
+        approvers = membership.open_motions(replica.final.time_ms)
+        wanted = [motion for motion, slots in approvers.items() if not enrolled.isdisjoint(slots)]
+        if is_abandoned and EndGame() not in wanted:
+            wanted.append(EndGame())
+        return tuple(motion for motion in wanted if replica.player not in approvers.get(motion, ()))
 
     # The next game.
 
@@ -152,7 +149,7 @@ class UnattendedTable:
             return None
         others = (status for peer in self._present().values() for status in peer.cluster)
         waits_ms = [1_000 * seconds for status in others for seconds in status.starts_in]
-        if self._outsiders:
+        if self._nodes_elsewhere:
             waits_ms.append(auto_start.COUNTDOWN_MS)
         return Occasion(
             phones=phones, is_podium=True, is_automatic=True, is_wanted=is_finished,
@@ -196,9 +193,14 @@ class UnattendedTable:
         present, screen = self._present(), lobby.screen("")
         assert screen is not None, "the lobby has shown the table that has ended"
         assert self._due_ms is not None, "the caller has checked that"
-        left_out = {k for k, peer in present.items() if all(c.terms != terms for c in peer.consent)}
-        is_patient = monotonic_ms() < self._due_ms + PATIENCE_MS
-        if is_patient or 1 + len(present) - len(left_out) < self._founders_needed:
+        left_out = {
+            identity
+            for identity, presence in present.items()
+            if all(consent.terms != terms for consent in presence.consent)
+        }
+        has_timed_out = monotonic_ms() >= self._due_ms + CONSENT_TIMEOUT_MS
+        agreeing = 1 + len(present) - len(left_out)
+        if not (has_timed_out and agreeing >= self._founders_needed):
             left_out.clear()
         wanted = terms, frozenset(present.keys() - left_out)
         if lobby.click is None:
@@ -208,7 +210,8 @@ class UnattendedTable:
             lobby.cancel()  # The next step has a screen without the old click's computers.
             self._group.wake()
         elif must_confirm and screen.shows_draft and len(screen.computers) >= self._founders_needed:
-            press(_without_phones(screen), terms, ())  # The host does not see the same nodes.
+            # The node that drafts the table is linked to other nodes than this one is.
+            press(_without_phones(screen), terms, ())
 
 
 def _without_phones(screen: Screen) -> Screen:

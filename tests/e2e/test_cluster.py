@@ -10,10 +10,18 @@ import trio
 
 from netsim.tiers.node.browser import Browser, Json
 from netsim.tiers.node.live_protocol import RefusedError
-from node.control.requests import DecideAddress, LetBack, RemovePlayer, ResetInvite
+from node.control.requests import DecideAddress, LetBack, RemovePlayer, ResetInvite, Submit
+from node.game.operations import SetPaused
 from node.storage.player import unlock_keys
+from node.storage.table_file import load_table
 from tests.harness.crowd_phones import Guest
-from tests.harness.unattended import NO_COUNTDOWN, Cluster, play_to_the_end, take_seat
+from tests.harness.unattended import (
+    NO_COUNTDOWN,
+    Cluster,
+    play_to_the_end,
+    take_seat,
+    unattended_server,
+)
 from tests.node.clusters import call, views, wait_for_votes
 from tests.node.processes import TIMEOUT_SECONDS, run_checked, wait_until
 
@@ -123,6 +131,37 @@ def test_founder_that_crashed_before_it_stored_the_table_completes_its_quorum(
     cluster.start(victim)
     wait_for_votes(cluster, victim, *others)
     assert as_visitor(cluster, victim, 3, finishes=False)["chain"] == second["chain"]
+
+
+def test_further_node_takes_over_the_rules_with_the_hosts_command(
+    cluster: Cluster, tmp_path: Path
+) -> None:
+    as_visitor(cluster, 1, 1)
+    wait_until(lambda: [view.ended for view in views(cluster, *ALL)] == [True] * 4)
+    cluster.kill(0)
+    cluster.kill(1)
+    group = load_table(cluster.data_dir(1).require_current().table).descriptor.group
+    options = "--public-url", URL, "--cluster-secret", str(cluster.secret), "--group", group.hex()
+    listen = f"127.0.0.1:{cluster.link_port(1)}"
+    with unattended_server(tmp_path / "Node1", *options, "--listen", listen, "--name", "Monday"):
+        assert as_visitor(cluster, 2, 2, finishes=False)["table"] == "Monday"
+
+
+def test_pause_by_a_validator_that_is_not_enrolled_does_not_keep_an_empty_game(
+    tmp_path: Path,
+) -> None:
+    (other := tmp_path / "other-secret").write_text(secrets.token_hex(32))
+    with ExitStack() as stack:
+        cluster = Cluster(stack, tmp_path, URL, waits_ms=(waits_ms := dict(WAITS_MS)))
+        for number in ALL:
+            cluster.start(number)
+        wait_for_votes(cluster, *ALL)
+        cluster.start(3, "--cluster-secret", str(other))
+        call(cluster, 3, Submit((SetPaused(1),)))
+        wait_until(lambda: [view.paused for view in views(cluster, 0)] == [True])
+        waits_ms["unattended.EMPTY_MS"] = 500
+        cluster.start(0)
+        wait_until(lambda: [view.ended for view in views(cluster, 1)] == [True])
 
 
 def test_host_that_knows_no_other_node_is_unhealthy(tmp_path: Path) -> None:

@@ -73,9 +73,12 @@ def test_link_outlasts_a_kill_at_each_stage_and_new_options_apply_from_the_next_
 
 
 @pytest.mark.slow
-def test_server_on_a_copy_of_its_directory_starts_another_game(tmp_path: Path) -> None:
+@pytest.mark.parametrize("has_ended", [False, True])
+def test_server_on_a_copy_of_its_directory_starts_another_game(
+    tmp_path: Path, has_ended: bool
+) -> None:
     with unattended_server(tmp_path / "old", *SHORT_MATCH) as old:
-        stuck = as_visitor(old, 1)
+        stuck = as_visitor(old, 1, finishes=has_ended)
     shutil.copytree(
         tmp_path / "old", tmp_path / "new", ignore=lambda path, names: _sockets(Path(path), names)
     )

@@ -47,7 +47,7 @@ async def check_public_url(proxy: ReverseProxy, port: int) -> DiagnosticResult:
         if arrival := proxy.arrival_of(query, "".join(reply.headers.get_all(CHECK_HEADER))):
             if proxy.url() == url:  # The owner may have changed it meanwhile.
                 proxy.record_check(arrival)
-            problem = _problem_of(arrival, reply.status_code)
+            problem = _describe_proxy_fault(arrival, reply.status_code)
         else:
             needs_password = reply.status_code == HTTPStatus.UNAUTHORIZED
             problem = explain_reply(reply, port)
@@ -89,7 +89,7 @@ def explain_reply(reply: Response, port: int) -> str:
     return f"{answer} (status {status}): {advice}"
 
 
-def _problem_of(arrival: Arrival, status: int) -> str:
+def _describe_proxy_fault(arrival: Arrival, status: int) -> str:
     """Return what the proxy has done wrong with the check's request, or ""."""
     if not arrival.is_trusted:
         return (

@@ -1,4 +1,4 @@
-"""Who is enrolled in a cluster, and which decisions count (PROTOCOL 15.9)."""
+"""Enrollment in a cluster, and the merging of its decisions (PROTOCOL 15.9)."""
 
 from itertools import permutations
 from pathlib import Path
@@ -50,7 +50,7 @@ def test_proof_enrolls_one_key_with_the_same_secret_group_and_address(tmp_path: 
 
 def test_decisions_made_apart_all_count_in_any_order_and_after_a_restart(tmp_path: Path) -> None:
     first, second, third = nodes = [node(tmp_path / name) for name in "abc"]
-    first.found(FIRST_CODE, TERMS, 5_000)
+    first.set_host_choices(FIRST_CODE, TERMS, 5_000)
     change(second, Roster(), Roster().remove([PIA]), 1_000)
     change(third, Roster(), Roster().reset_links(NEW_CODE), 1_000)
     third.decide([AddressRule("192.0.2.1", "blocked")], 1_000)
@@ -75,7 +75,7 @@ def test_later_decision_wins_although_its_clock_is_behind(tmp_path: Path) -> Non
 
 def test_many_decisions_displace_neither_the_link_nor_the_terms(tmp_path: Path) -> None:
     cluster = node(tmp_path / "file")
-    cluster.found(FIRST_CODE, TERMS, 1_000)
+    cluster.set_host_choices(FIRST_CODE, TERMS, 1_000)
     cluster.decide((AddressRule(str(n), "blocked") for n in range(2 * DECISIONS_MAX)), 2_000)
     cluster.decide([latest := AddressRule("latest", "blocked")], 3_000)
     assert (cluster.code, cluster.terms) == (FIRST_CODE, TERMS)
@@ -89,7 +89,7 @@ def test_host_keeps_the_link_until_the_address_changes(tmp_path: Path) -> None:
         ("https://other.example.org", NEW_CODE, NEW_CODE),
     ):
         cluster = Cluster(SECRET, GROUP, url, tmp_path / "file")
-        cluster.found(code, TERMS, 1_000)
+        cluster.set_host_choices(code, TERMS, 1_000)
         assert cluster.code == expected
 
 
