@@ -832,6 +832,14 @@ class Desk:
             return not roster.is_removed(venue.membership.identity_of(request.approvers[0]))
         return request.is_invited and venue.params.join_rule == JoinRule.CODE
 
+    def readmits(self, venue: Venue, guest: Member) -> bool:
+        """Return True if this node would itself approve a guest of its table without asking.
+
+        Another validator may have let that guest in.
+        """
+        applicant = replace(guest, opening_stack=venue.expected_stack(guest), replaces=())
+        return self.approves_unasked(venue, DeskRequest(applicant, is_invited=True))
+
     def walks_in(self, venue: Venue, request: DeskRequest) -> bool:
         """Return True for a phone that this node approves without showing it to its player."""
         is_open = venue.params.join_rule == JoinRule.CODE

@@ -789,9 +789,12 @@ class TablePlace(Place):
             return None
         computers = sum(not membership.is_removed(slot) for slot in membership.computer_slots)
         is_sole = computers == 1 and not (situation.peers or self.offer)
-        if not (is_sole and self._is_party_table(self.venue())):
+        desk, venue = self.group.desk, self.venue()
+        if not (is_sole and self._is_party_table(venue)):
             return None
-        return Occasion(phones=self.phones(), is_podium=True)
+        approved = {guest.identity for guest in membership.guests() if desk.readmits(venue, guest)}
+        phones = [phone for phone in self.phones() if phone.identity in approved]
+        return Occasion(phones=phones, is_podium=True)
 
     def _shown(self) -> tuple[object, ...]:
         """Return what the player sees about the next game, peers' versions and admission.

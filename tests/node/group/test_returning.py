@@ -11,13 +11,16 @@ from msgspec.structs import replace
 from node.control.requests import NextGame
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, Sit
-from node.game.params import encode_params
+from node.game.params import JoinRule, encode_params
 from node.game.state import GameState
+from node.group.auto_start import tap_digest
+from node.group.roster import Entry
 from node.lifecycle.node import Hosting, NodeOptions
 from node.network import backoff
 from node.replica.membership import EndGame, SetLocked, SetVote
 from node.results.report import ID_CHARS
 from node.results.summary import Match, Status
+from node.storage.keystore import Keys
 from node.storage.table_file import load_table
 from node.views.table import TableView
 from tests.node.group.groups import (
@@ -25,9 +28,11 @@ from tests.node.group.groups import (
     PLAN,
     Party,
     Player,
+    code_of,
     crash_when_storing,
     end_game,
     party,
+    player_names,
     start,
     table_of,
     together,
@@ -263,6 +268,40 @@ async def test_phones_may_follow_only_a_finished_match_at_an_open_sole_table(
             await finish_match(*players)
         view = await anna.view(lambda view: view.ended and view.next_game.is_possible)
         assert (view.next_game.phone_start is None) == bool(obstacle)
+
+
+@pytest.mark.parametrize(("rule", "name"), [(JoinRule.OPEN, "Eve"), (JoinRule.CODE, "Dora")])
+async def test_again_does_not_approve_a_phone_that_only_a_removed_computer_let_in(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rule: JoinRule, name: str
+) -> None:
+    """Anna must be asked about every phone under the first rule, and always about Dora's name."""
+    monkeypatch.setattr("node.group.auto_start.PODIUM_MS", 0)
+    friend, stranger, dora = (Keys(bytes([number]) * 32) for number in range(3))
+    async with party(tmp_path) as group:
+        anna, ben = [await group.player(each) for each in ("Anna", "Ben")]
+        match = encode_params(replace(PARAMS, hands=1, max_sessions=1, join_rule=rule))
+        ben.join(await anna.host(replace(PLAN, params=match, is_table=True)))
+        anna.name = "Anna (table)"
+        await start(anna, ben)
+        for host, phone, nickname in (anna, friend, "Fay"), (ben, stranger, name):
+            await host.ask_as_phone(phone, nickname, await code_of(host))
+            if rule == JoinRule.OPEN:
+                await host.approve(nickname)
+        old = await anna.view(lambda view: {"Fay", name} <= {*player_names(view)})
+        own = table_of(anna).place.group
+        own.set_roster(own.roster.approve([Entry(dora.identity.public_key, "Dora")]))
+        own.connected_phones = lambda: [key.identity.public_key for key in (friend, stranger)]
+        await table_of(anna).place.remove("Ben")
+        await together(anna, after=old.chain)
+        finished = await finish_match(anna)
+        shown = (await anna.view(lambda view: view.next_game.phone_start)).next_game.phone_start
+        assert shown is not None
+        for phone in friend, stranger:
+            signature = phone.sign_link(tap_digest(shown.id))
+            with suppress(OperatorError):
+                table_of(anna).place.tap_start(shown.id, phone.identity.public_key, signature)
+        await together(anna, after=finished)
+        assert [entry.name for entry in own.roster.entries if entry.guest] == ["Fay"]
 
 
 async def test_late_click_on_continue_does_not_agree_to_a_new_game(tmp_path: Path) -> None:
