@@ -176,7 +176,8 @@ def _table_to_resume(node: Node, game: StoredGame | None) -> Table | None:
     if game is None or game.table is None:
         return None
     players = game.summary.players if game.summary else ()
-    names = {each.nickname for each in game.table.descriptor.members}
+    # The start of a continued game also has the absent computers, and may have no result yet.
+    names = {each.nickname for each in game.table.first_members() if not each.guest}
     names |= {each.name for each in players if not each.guest}
     if not all(name.endswith(TABLE_MARK) for name in names):
         return None

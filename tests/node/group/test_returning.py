@@ -8,14 +8,17 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from node.app.hosting import host_unattended
 from node.control.requests import NextGame
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, Sit
 from node.game.params import JoinRule, encode_params
 from node.game.state import GameState
 from node.group.auto_start import tap_digest
+from node.group.presence import Terms
 from node.group.roster import Entry
-from node.lifecycle.node import Hosting, NodeOptions
+from node.group.unattended import Unattended
+from node.lifecycle.node import AtTable, Hosting, NodeOptions
 from node.network import backoff
 from node.replica.membership import EndGame, SetLocked, SetVote
 from node.results.report import ID_CHARS
@@ -596,3 +599,32 @@ async def test_founder_that_signs_and_crashes_finds_the_successor(
         await accept(founder)
         await together(*players, after=old.chain)
         await host.control.submit((Sit(0),))
+
+
+async def become_server(player: Player, group_id: bytes) -> None:
+    """Run `bitcraps host --unattended --group` in the data directory of a player who is at Home."""
+    settings = Unattended(terms=Terms(PLAN.name, PLAN.params, 0), games_kept=1)
+    node = player.node
+    node.options = replace(node.options, unattended=settings)
+    host_unattended(node, config=player.config, games=node.games(), group=group_id, is_new=False)
+
+
+async def test_server_does_not_take_over_a_friends_game_after_a_crash_in_its_move(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with party(tmp_path) as group:
+        anna, ben = [await group.player(name) for name in ("Anna", "Ben")]
+        ben.join(await anna.host(replace(PLAN, is_table=True)))
+        anna.name = "Anna (table)"
+        await start(anna, ben)
+        group_id = table_of(anna).place.group.id
+        await ben.control.submit((Sit(0), PASS_BET))
+        await ben.go_home()
+        asked = await anna.view(lambda view: view.next_game.computers == (anna.name,))
+        crash_when_storing(anna, monkeypatch, has_stored=True)
+        with suppress(OperatorError):
+            await anna.control.call(NextGame(shown=asked.next_game.shown))
+        assert "battery" in await anna.error()
+        await become_server(anna, group_id)
+        stage = await anna.node.stage.wait_for(lambda stage: isinstance(stage, Hosting | AtTable))
+        assert isinstance(stage, Hosting)
