@@ -5,7 +5,9 @@ The archive is a data directory without keys, inside the player's own. Nothing i
 
 from node import system
 from node.errors import trying_to
-from node.results.result_store import ResultStore
+from node.replica.names import TABLE_MARK
+from node.results.result_store import ResultStore, Source
+from node.results.summary import Summary
 from node.storage.config import DataDir
 from node.storage.files import make_directory
 
@@ -16,6 +18,8 @@ def archive_old_games(
     """Move the tables and results of all but the `kept` latest games of a group to the archive.
 
     Games that had no player are counted separately, so that they displace no others.
+    A game with a friend's computer stays. That computer can lead the player back to its tables,
+    where the node needs its signing watermark, its dice shares and its record of having left.
     `running` is the id of a game that stays in any case. The caller holds the lock of the data
     directory, and runs no table. The next call finishes the work of an interrupted one.
 
@@ -27,6 +31,8 @@ def archive_old_games(
     played = {each.summary.game for each in held if any(p.has_played for p in each.summary.players)}
     empty = [game for game in newest_first if game not in played]
     old = {*[game for game in newest_first if game in played][kept:], *empty[kept:]} - {running}
+    own = (each.summary for each in held if each.source == Source.OWN)
+    old -= {summary.game for summary in own if _is_among_friends(summary)}
     tables = dict.fromkeys(each.summary.chain_id for each in held if each.summary.game in old)
     if not tables:
         return
@@ -41,3 +47,9 @@ def archive_old_games(
         system.sync_directory(archive.tables_root)
         system.sync_directory(data_dir.tables_root)
         results.move_out(tables, archive.results)
+
+
+def _is_among_friends(summary: Summary) -> bool:
+    """Return True if a table had several computers, other than the nodes of a cluster."""
+    names = [player.name for player in summary.players if not player.guest]
+    return len(names) > 1 and not all(name.endswith(TABLE_MARK) for name in names)

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.app.hosting import host_unattended
-from node.control.requests import NextGame
+from node.control.requests import NextGame, StartGame
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, Sit
 from node.game.params import JoinRule, encode_params
@@ -628,3 +628,30 @@ async def test_server_does_not_take_over_a_friends_game_after_a_crash_in_its_mov
         await become_server(anna, group_id)
         stage = await anna.node.stage.wait_for(lambda stage: isinstance(stage, Hosting | AtTable))
         assert isinstance(stage, Hosting)
+
+
+async def test_table_that_was_left_stays_closed_after_its_computer_has_been_a_server(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        anna, ben = await group.table("Anna", "Ben")
+        group_id = table_of(anna).place.group.id
+        await ben.control.submit((Sit(0), PASS_BET))
+        await ben.go_home()
+        moved = await play_on(anna)
+        await anna.go_home()
+        await become_server(anna, group_id)
+        await anna.lobby()
+        await anna.control.call(StartGame())
+        anna.name = "Anna (table)"
+        await anna.view()
+        await anna.control.submit((Sit(0), PASS_BET))
+        first = await end_game(anna)
+        await anna.control.call(NextGame(action="new"))
+        await together(anna, after=first)  # Her game with Ben is no longer the latest one.
+        await anna.go_home()
+        anna.node.options = replace(anna.node.options, unattended=None)
+        resume(ben)
+        await ben.view()
+        anna.join(await ben.link())
+        assert (await anna.view()).chain == moved
