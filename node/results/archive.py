@@ -3,6 +3,9 @@
 The archive is a data directory without keys, inside the player's own. Nothing in it is deleted.
 """
 
+import tempfile
+from pathlib import Path
+
 from node import system
 from node.errors import trying_to
 from node.replica.names import TABLE_MARK
@@ -43,10 +46,18 @@ def archive_old_games(
         # The results go last, because they tell the next call what is left to do.
         for chain_id in tables:
             if (source := data_dir.table_dir(chain_id).root).exists():
-                system.replace(source, archive.table_dir(chain_id).root)
+                system.replace(source, _free_place(archive, chain_id))
         system.sync_directory(archive.tables_root)
         system.sync_directory(data_dir.tables_root)
         results.move_out(tables, archive.results)
+
+
+def _free_place(archive: DataDir, chain_id: bytes) -> Path:
+    """Return where a table goes. A restored backup can bring back one that is archived."""
+    place = archive.table_dir(chain_id).root
+    if place.exists():
+        return Path(tempfile.mkdtemp(prefix="duplicate-", dir=archive.root)) / place.name
+    return place
 
 
 def _is_among_friends(summary: Summary) -> bool:

@@ -17,6 +17,7 @@ from node.group.unattended import EMPTY_MS, IDLE_MS, Abandonment, Unattended
 from node.lifecycle.node import NodeOptions
 from node.network.invite import parse_invite
 from node.replica.membership import EndGame
+from node.results.archive import archive_old_games
 from node.results.result_store import ResultStore
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
@@ -182,7 +183,19 @@ async def test_old_games_move_to_an_archive_that_is_a_data_directory(tmp_path: P
             assert directory.table_ids() == sorted(expected)
         assert host.node.results.labels.choices == tuple(kept)
         assert len(host.node.results.all()) == len(kept)
+    await trio.to_thread.run_sync(assert_restored_game_is_archived_again, data_dir, chains[1])
     await trio.to_thread.run_sync(assert_archive_keeps_its_own_copy, data_dir, chains[1])
+
+
+def assert_restored_game_is_archived_again(data_dir: DataDir, chain_id: bytes) -> None:
+    """A backup that never deletes a file has an archived game in both of its places."""
+    shutil.copytree(data_dir.archive, data_dir.root, dirs_exist_ok=True)
+    results = ResultStore(data_dir.results, b"")
+    group, running = results.all()[0].summary.group, results.labels.choices[-1]
+    archive_old_games(data_dir, results, group, kept=2, running=running)
+    assert chain_id not in data_dir.table_ids()
+    assert DataDir(data_dir.archive).table_dir(chain_id).table.exists()
+    assert len([*data_dir.archive.glob(f"*/{chain_id.hex()}")]) == 2
 
 
 def assert_archive_keeps_its_own_copy(data_dir: DataDir, chain_id: bytes) -> None:
