@@ -786,7 +786,7 @@ def with_valid_terms(presence: Presence, continuing: Terms, name: str = "") -> P
 
 
 def continuing_terms(descriptor: Descriptor, chain_id: bytes, *, is_hall: bool = False) -> Terms:
-    """Return the terms for continuing a table's game at a new table: same rules and stacks.
+    """Return the terms for continuing a table's game at a new table, under the same rules.
 
     Pass `is_hall=True` if the validators have made the table a hall. The new one starts as a hall.
     """

@@ -71,7 +71,7 @@ DETAILED_HELP = (
     ("address remove ADDRESS", "remove its phones, and keep it out until `address unblock`"),
     ("agree CODE", "join another player's vote to remove several phones"),
     ("let back NAME", "let a removed player ask to join again"),
-    ("leave table", "give up your seat and your vote, and stop your node"),
+    ("leave table", "leave the game, and stop your node"),
     ("invite qr", "show the invite as a QR code"),
     ("invite reset", "replace the invite and the QR code"),
     ("start without NAME", "start the next game without waiting for a player"),

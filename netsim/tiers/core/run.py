@@ -1,8 +1,8 @@
 """The core tier: replicas without I/O, driven by a discrete-event simulation.
 
 `CoreTierRun` builds one table and decides when its run is over. It delegates the workload to
-`core_players`, fault injection to `core_faults`, per-effect checks to `core_observer`, and the
-checks of progress to `core_liveness`.
+`players.py`, fault injection to `faults.py`, per-effect checks to `observer.py`, and the checks of
+progress to `liveness.py`.
 """
 
 from collections.abc import Callable, Iterator, Sequence
