@@ -112,14 +112,20 @@ class Game:
             latest = [each for each in reversed((*clicked, *choices)) if each in clicked]
             last = clicked[latest[0]]
             opened = next((clicked[each] for each in latest if self._has_attended(each)), last)
-            # The others are asked to count a branch that has overtaken theirs, so do not swap.
-            is_overtaken = last.summary.status != Status.ENDED and self._outranks(opened, last)
-            return opened if is_overtaken else last
+            return opened if self._has_overtaken(opened, last) else last
         chosen = None
         for each in in_order:
             if chosen is None or self._outranks(each, chosen):
                 chosen = each
         return chosen
+
+    def _has_overtaken(self, opened: HeldResult, confirmed: HeldResult) -> bool:
+        """Return True if those at `confirmed` are asked to count `opened`, so that all agree."""
+        if confirmed.summary.status == Status.ENDED:
+            is_running = opened.summary.status != Status.ENDED
+            if is_running or self._disputes(confirmed, opened):
+                return False
+        return self._outranks(opened, confirmed)
 
     def _outranks(self, one: HeldResult, other: HeldResult) -> bool:
         if _includes(one, other):

@@ -264,6 +264,26 @@ def test_own_branch_counts_again_once_it_has_overtaken_a_confirmed_one(store: Re
     assert states(store) == {"A": "played", "C": "replaced"}
 
 
+@pytest.mark.parametrize(
+    ("own", "other", "match", "counted"),
+    [
+        (table("ABD", FOUR), table("C", FOUR), Match.FINISHED, "ABD"),
+        (table("AB", FOUR, blocks=20), CD, Match.NONE, "AB"),
+        (table("AB", FOUR, blocks=20), CD, Match.FINISHED, "CD"),  # Each half may choose.
+        (table("A", FOUR, blocks=20), table("CDB", FOUR), Match.FINISHED, "CDB"),
+    ],
+)
+def test_own_branch_that_ends_later_overtakes_a_confirmed_end_only_if_it_is_better(
+    store: ResultStore, own: Result, other: Result, match: Match, counted: str
+) -> None:
+    attend(store, FOUR, replace(own, summary=replace(own.summary, height=own.summary.height - 1)))
+    receive(store, ended(other, match))
+    decide_best(store, other.summary.name, counts=True)
+    assert states(store) == {other.summary.name: "confirmed"}
+    attend(store, ended(own, match))
+    assert [name for name, state in states(store).items() if state != "replaced"] == [counted]
+
+
 def test_finished_match_is_not_challenged_by_an_abandoned_branch(store: ResultStore) -> None:
     attend(store, FOUR, ended(table("A", FOUR), validators="ACD"))
     receive(store, CD)
