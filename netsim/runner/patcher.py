@@ -7,8 +7,11 @@ from collections.abc import Callable
 from contextlib import ExitStack
 from functools import wraps
 from importlib import import_module
-from types import FunctionType
+from inspect import get_annotations
+from types import FunctionType, ModuleType
 from typing import Any
+
+import msgspec
 
 from netsim.checkers.screens.sizes import SMALL_SIZES
 from netsim.scenario.schema import LimitsSection
@@ -68,6 +71,8 @@ class Patcher:
         if not owners:
             raise AttributeError(f"{getattr(owner, '__name__', owner)} has no attribute {name!r}")
         owner = owners[0]
+        if isinstance(owner, ModuleType):
+            _evaluate_annotations(owner)
         self._originals.callback(self._set, owner, name, owner.__dict__[name])
         if self._uses is not None and isinstance(value, FunctionType):
             value = _counted(value, self._uses, f"patch {name}")
@@ -103,6 +108,16 @@ class Patcher:
     def _set(self, owner: Any, name: str, value: Any) -> None:
         setattr(owner, name, value)
         rules_for.cache_clear()  # Cached rules may have been computed from the old value.
+
+
+def _evaluate_annotations(module: ModuleType) -> None:
+    """Fix the limits of a module's records, which would otherwise keep a patched constant.
+
+    Since Python 3.14, a class evaluates its annotations on first use, and then caches them.
+    """
+    for value in vars(module).values():
+        if isinstance(value, type) and issubclass(value, msgspec.Struct):
+            get_annotations(value)
 
 
 def _counted(function: Callable[..., Any], uses: dict[str, int], label: str) -> Callable[..., Any]:
