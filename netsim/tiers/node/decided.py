@@ -137,7 +137,8 @@ class DecisionWatch:
         is_serving = view.own.name in dict(view.guest_servers)
         if self._lasts("serving", holds=is_serving):
             decisions.check(Fact.NO_PHONES, shown=False)
-        if self._lasts("not serving", holds=view.me >= 0 and not is_serving):
+        is_member = view.me >= 0 and not view.own.removed
+        if self._lasts("not serving", holds=is_member and not is_serving):
             decisions.check(Fact.PHONES, shown=False)
         self._see_requests(view.join_requests, link)
         self._check_roster()

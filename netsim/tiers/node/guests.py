@@ -80,6 +80,7 @@ class PhoneGuest:
         self._party, self._keys, self._behavior = party, keys, behavior
         self._screen = PhoneScreen(party.tables, host, party.computers)
         self._is_open, self._page = Watched(True), trio.CancelScope()
+        self._playing = trio.CancelScope()
 
     async def run(self) -> None:
         """Scan the code once it is shown, and play until cancelled.
@@ -99,7 +100,8 @@ class PhoneGuest:
                 nursery.start_soon(self._screen.run, phone)
                 nursery.start_soon(self._watch_service, phone)
                 nursery.start_soon(self._start_games, phone)
-                await self._play(phone)
+                with trio.CancelScope() as self._playing:
+                    await self._play(phone)
                 qr_code = self.friend.qr_code.value
                 nursery.cancel_scope.cancel()
             self.phone, self.is_waiting = None, False
@@ -173,10 +175,17 @@ class PhoneGuest:
                 await phone.tap_start(start_id)
 
     async def _watch_service(self, phone: Phone) -> None:
-        """Check that the phone leaves a computer that cannot serve it."""
+        """Check that the phone leaves a computer that cannot serve it.
+
+        No page follows its host to another group, so the guest then scans the code again.
+        """
         waited: dict[str, int] = {}  # The seconds for which each fallback has been the better one.
+        left_behind = 0
         while True:
             await trio.sleep(1)
+            left_behind = left_behind + 1 if self._is_in_former_group(phone) else 0
+            if left_behind > PATIENCE_SECONDS:
+                self._playing.cancel()
             shown = (
                 phone.document and self._party.tables.by_chain[bytes.fromhex(phone.view["chain"])]
             )
@@ -187,6 +196,13 @@ class PhoneGuest:
             waited = {address: waited.get(address, 0) + 1 for address in better}
             for address in (each for each in waited if waited[each] > STRANDED_SECONDS_MAX):
                 self._fail(f"stays at {phone.server}, although only {address} can serve it")
+
+    def _is_in_former_group(self, phone: Phone) -> bool:
+        """Return True if the phone is at a fallback, and the friend plays in another group."""
+        runtime = self.friend.computer.runtime
+        if runtime is None or not (phone.document and phone.has_failed_over):
+            return False
+        return bool(phone.document["group"] != runtime.table.descriptor.group.hex())
 
     def _game_at(self, address: str) -> bytes:
         """Return the id of the game that the guest can play through a guest server, or b""."""
