@@ -99,7 +99,7 @@ release-check: $(VENV)/.dev
 
 # The simulations of the release check and the `long` tests, also for uncommitted code.
 sweep: $(VENV)/.dev
-	$(RELEASE) --no-report --only planted-bugs,groups,stopping,long,omission,mixed-faults,scenarios
+	$(RELEASE) --no-report --only planted-bugs,groups,stopping,long,parties,omission,mixed-faults,scenarios
 
 # Plant each bug in turn and expect the simulator to find it. `ONLY` selects bugs.
 planted-bugs: $(VENV)/.test

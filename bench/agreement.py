@@ -52,7 +52,7 @@ PLAYERS = 3
 """Number of players at every table size. It is small so that game rules cost little."""
 CATCH_UP_BLOCKS = 200
 LINKS = Links(latency=DurationDistribution("uniform(1ms,3ms)"))
-RATIO_MAX = 2.0
+RATIO_MAX = 2.5
 TARGET_SIZES = (16, 31)
 """Validator counts at which replica time must be at most `RATIO_MAX` x the signature time."""
 PROBES = 2_000

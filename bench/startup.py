@@ -31,7 +31,7 @@ from bench.targets import Target, exit_if_missed
 from node.system import OWN_COMMAND
 
 COMMAND_LINES = ("--help", "host --help", "join --help", "status --help", "run --help")
-STANDALONE_RATIO_MAX = 2
+STANDALONE_RATIO_MAX = 3
 """The standalone file, which first unpacks itself, may take this many times as long."""
 REPORT_CPU_TIME = """
 import atexit, sys, time

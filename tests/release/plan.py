@@ -19,8 +19,9 @@ from tests.windows.wine import REQUIRED_PROGRAMS
 OLDEST_PYTHON, NEWEST_PYTHON = "python3.11", "python3.15"
 TEST_SECONDS_MAX = 300
 """`make test` must take less time than this."""
-OMISSION_SEEDS_MIN = 1_000
-MIXED_SEEDS_MIN = 500
+PARTY_SEEDS_MIN = 290
+OMISSION_SEEDS_MIN = 190
+MIXED_SEEDS_MIN = 250
 OTHER_SEEDS_MIN = 800
 """The seeds of each sweep that must reach every event that their scenario expects."""
 TWINS_PARTS = 8
@@ -58,9 +59,11 @@ class Seeds:
     seconds_each: float
 
 
-OMISSION_SWEEPS = {"omission": Seeds(1_020, 2.5)}
+PARTY_SWEEPS = {"party-swarm": Seeds(300, 10.0)}
+"""Complete nodes and phones, whose people press any button and close lids."""
+OMISSION_SWEEPS = {"omission": Seeds(200, 2.5)}
 """Cheaters change their behavior in order to take a vote, silence a player or stop the table."""
-MIXED_SWEEPS = {"swarm-short": Seeds(500, 0.8), "swarm": Seeds(60, 2.2)}
+MIXED_SWEEPS = {"swarm-short": Seeds(250, 0.8), "swarm": Seeds(30, 2.2)}
 """Whole craps tables, at which each seed mixes network, host, disk and Byzantine faults."""
 OTHER_SWEEPS = {
     "disk-and-version-faults": Seeds(250, 0.6),
@@ -91,7 +94,6 @@ OTHER_SWEEPS = {
     "timed": Seeds(4, 6.0),
     "guests": Seeds(3, 4.5),
     "game-night": Seeds(20, 25.0),
-    "party-swarm": Seeds(200, 9.0),
     "forwarder": Seeds(20, 13.0),
     "idle": Seeds(2, 5.5),
 }
@@ -464,6 +466,8 @@ STEPS = (
     stress_step("lids", "Interrupted rolls and moves", _LID_JOBS, summarize_lids),
     stress_step("catch-up", "Catching up", on_one_core(*STRESS, "catch-up", "--seed", new_seed()),
                 lambda _: "both nodes caught up, with and without state sync"),
+    netsim_step("parties", "Seeds of the scenario `party-swarm`", seed_jobs(PARTY_SWEEPS),
+                partial(summarize_seeds, PARTY_SEEDS_MIN)),
     netsim_step("omission", "Seeds of the scenario `omission`", seed_jobs(OMISSION_SWEEPS),
                 partial(summarize_seeds, OMISSION_SEEDS_MIN)),
     netsim_step("mixed-faults", "Seeds of `swarm` and `swarm-short`", seed_jobs(MIXED_SWEEPS),

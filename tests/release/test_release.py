@@ -329,6 +329,7 @@ def test_plan_runs_every_builtin_scenario_and_enough_distinct_seeds() -> None:
     assert {min(numbers) for numbers in seeds.values()} == {0xFFFF}
     assert seeds.keys() == set(list_builtin_scenarios())
     assert all(len(set(numbers)) == len(numbers) for numbers in seeds.values())
+    assert len(seeds["party-swarm"]) >= plan.PARTY_SEEDS_MIN
     assert len(seeds["omission"]) >= plan.OMISSION_SEEDS_MIN
     assert sum(len(seeds[name]) for name in plan.MIXED_SWEEPS) >= plan.MIXED_SEEDS_MIN
     assert sum(len(seeds[name]) for name in plan.OTHER_SWEEPS) >= plan.OTHER_SEEDS_MIN
