@@ -34,10 +34,13 @@ def text_width(text: str) -> int:
 
 
 def max_width(texts: Iterable[str]) -> int:
-    """Return the number of columns that the widest text takes, or 0 if there is none."""
+    """Return the number of columns that the widest text takes, or 0 if there is none.
+
+    Control codes take none. A forged name could otherwise claim billions by moving the cursor.
+    """
     import wcwidth
 
-    return max(map(wcwidth.width, texts), default=0)
+    return max((wcwidth.width(text, control_codes="ignore") for text in texts), default=0)
 
 
 def pad(text: str, width: int) -> str:

@@ -13,6 +13,7 @@ from msgspec import Raw, to_builtins
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from consensus.encoding import decode_as, encode as encode_record
 from node.analysis import run_cache
 from node.analysis.bundle import write_bundle
 from node.analysis.divergence import signed_text
@@ -40,6 +41,7 @@ from node.recording.ring_buffer import (
     ring_files,
 )
 from node.recording.run_summary import NodeReport, NodeRun, RunReport
+from node.replica.membership import Member
 from tests.node.analysis.recordings import LogCommand
 from tests.node.processes import run_checked
 
@@ -311,3 +313,19 @@ def test_empty_frame_and_link_to_a_member_without_a_name_are_analyzed(
     bundle = bundle_of([encode([replace(start, slots=10), first, empty_frame])], tmp_path)
     assert "< a new player" in log("show", bundle)[1]
     assert "is not in this recording" in log("explain", "1.0", bundle)[1]
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_name_that_moves_the_cursor_does_not_widen_every_line(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
+) -> None:
+    (source,) = find_sources([healthy_table / "node-0"])
+    start, first, *_ = read_entries(source.files)
+    assert isinstance(start, RunStart)
+    *others, last = start.members
+    forged = encode_record(replace(decode_as(last, Member), nickname="\x1b[1000000C"))
+    bundle = bundle_of([encode([replace(start, members=(*others, forged)), first])], tmp_path)
+    code, text = log("show", bundle)
+    assert code == 0
+    assert max(map(len, text.splitlines())) < 1_000
