@@ -204,6 +204,19 @@ def test_frozen_directory_is_read_and_its_group_plays_on(version: str, tmp_path:
         assert facts["nets"] == expected["nets"]
 
 
+@pytest.mark.process
+def test_frozen_match_keeps_its_win_and_a_killed_one_counts(tmp_path: Path) -> None:
+    """Release 0.4.0 made this directory. Both computers were killed in their second match."""
+    restore(FROZEN / "0.4.0-unfinished", root := tmp_path / "Anna")
+    with App(root) as app:
+        (group,) = app.wait_for_stage("home")["groups"]
+    assert {row["name"]: row["wins"] for row in group["people"]} == {"Anna": 0, "Ben": 1}
+    assert [(game["net"], game["winners"], game["can_resume"]) for game in group["games"]] == [
+        (-5, [], False),
+        (-20, ["Ben"], False),
+    ]
+
+
 @pytest.mark.parametrize(
     "version", [*sorted(path.parent.name for path in FROZEN.glob(f"*/{PHONE_FILE}")), "this"]
 )
