@@ -147,9 +147,11 @@ class Game:
         if (fork := self._fork(held, rival)) is None:
             return set(held.summary.founders)
         voters, lineage = set(fork.summary.validators), _lineage(held)
+        has_ended = held.summary.status == Status.ENDED
         if fork.summary.chain_id == held.summary.chain_id:  # A quorum has stayed.
-            has_ended = held.summary.status == Status.ENDED
             return voters if has_ended else voters.difference(rival.summary.founders)
+        if not has_ended:  # As in `Meeting.lead`, which may have led its last players elsewhere.
+            return voters.intersection(held.summary.founders)
         first = held
         for table in reversed(lineage[lineage.index(fork.summary.chain_id) + 1 : -1]):
             if (earlier := self._tables.get(table)) and _takes_over(first, earlier):

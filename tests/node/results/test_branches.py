@@ -284,6 +284,14 @@ def test_own_branch_that_ends_later_overtakes_a_confirmed_end_only_if_it_is_bett
     assert [name for name, state in states(store).items() if state != "replaced"] == [counted]
 
 
+def test_open_branch_is_only_as_large_as_its_last_table(store: ResultStore) -> None:
+    """B was alone, and was rightly offered the end at C's table. A must be asked about it too."""
+    attend(store, FOUR, AB)
+    receive(store, table("B", AB), ended(table("C", FOUR), Match.UNFINISHED))
+    decide_best(store, "B", counts=True)
+    assert states(store) == {"B": "confirmed", "C": "waiting"}
+
+
 def test_finished_match_is_not_challenged_by_an_abandoned_branch(store: ResultStore) -> None:
     attend(store, FOUR, ended(table("A", FOUR), validators="ACD"))
     receive(store, CD)
