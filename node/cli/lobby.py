@@ -165,8 +165,10 @@ def host(
     title = normalize_name(name or default_table_name(config.nickname))
     if unattended:
         with input_validation():
+            last = find_group(games, group) if group else None
+            chosen = last.group if last else b""
+            title = last.name if last and name is None else title
             terms = unattended_terms(title, table_args, keeps_stacks=keep_stacks)
-            chosen = find_group(games, group).group if group else b""
             secret = _cluster_secret(data_dir, cluster_secret, options)
         settings = Unattended(terms=terms, games_kept=keep_games, cluster_secret=secret)
         serve = partial(host_unattended, config=config, games=games, group=chosen, is_new=new_game)

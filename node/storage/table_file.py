@@ -238,7 +238,8 @@ def _rules_version(data: bytes) -> int:
 
 
 def _version_mismatch_message(directory: Path, version: int) -> str:
-    advice = "update BitCraps" if version > RULES_VERSION else "start a new game"
+    is_newer = version > RULES_VERSION
+    advice = "update BitCraps" if is_newer else "start a new game, which keeps your standings"
     return (
         f"the table in {directory} uses rules version {version}, but this version of "
         f"BitCraps uses {RULES_VERSION}: {advice}"

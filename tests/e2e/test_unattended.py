@@ -87,6 +87,16 @@ def test_server_on_a_copy_of_its_directory_starts_another_game(
     assert new.link == old.link
 
 
+@pytest.mark.slow
+def test_chosen_group_keeps_its_name(tmp_path: Path) -> None:
+    root = tmp_path / "server"
+    with unattended_server(root, *SHORT_MATCH, "--name", "Friday") as server:
+        as_visitor(server, 1, finishes=True)
+    group = load_table(DataDir(root).require_current().table).descriptor.group
+    with unattended_server(root, *SHORT_MATCH, "--group", group.hex()) as server:
+        assert as_visitor(server, 2)["table"] == "Friday"
+
+
 def _sockets(directory: Path, names: list[str]) -> list[str]:
     return [name for name in names if (directory / name).is_socket()]
 
