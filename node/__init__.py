@@ -1,3 +1,3 @@
 """A BitCraps node: game rules, replica, storage, networking and user interfaces."""
 
-__version__ = "0.4.0"
+__version__ = "0.5.0"
