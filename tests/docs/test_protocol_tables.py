@@ -70,6 +70,7 @@ def test_sic_bo_bets_are_listed_with_their_kinds() -> None:
     assert listed == make_rules(SicboParams()).kind_names
 
 
+@pytest.mark.slow
 def test_character_ranges_are_those_that_names_are_checked_against() -> None:
     everything = "".join(map(chr, range(sys.maxunicode + 1)))
     for heading, pattern in (

@@ -48,6 +48,7 @@ def test_description_of_a_removed_key_is_rejected() -> None:
         key_table(Section)
 
 
+@pytest.mark.slow
 def test_show_prints_a_file_that_loads_as_the_builtin_scenario(tmp_path: Path) -> None:
     file = tmp_path / "mine.toml"
     for name in list_builtin_scenarios():

@@ -57,6 +57,7 @@ def advice_in(node: ast.AST, function: str = "") -> Iterator[tuple[str, str]]:
         yield from advice_in(child, function)
 
 
+@pytest.mark.slow
 def test_only_texts_for_the_terminal_name_a_command_or_an_option() -> None:
     found = [
         f"{path.relative_to(ROOT).as_posix()}:{function} {text!r}"

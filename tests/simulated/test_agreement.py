@@ -23,6 +23,7 @@ def test_each_counter_increment_is_finalized_in_one_block_and_cluster_then_goes_
     assert table.network.counts.blocks == 10
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("n", [10, 31])
 def test_large_cluster_finalizes_counter_increments_and_goes_idle(n: int) -> None:
     table = CounterCluster(n, seed=1)

@@ -3,12 +3,15 @@
 The cluster compares all early dice with the settled ones.
 """
 
+import pytest
+
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from tests.harness.craps_cluster import CRAPS, CrapsCluster
 from tests.harness.latency import measure
 
 
+@pytest.mark.slow
 def test_every_node_has_the_dice_five_delays_after_the_tap() -> None:
     delays = measure(4, "direct", rolls=3)
     assert delays["tap_to_dice"]["max"] <= 5.5 < delays["tap_to_payout"]["min"]

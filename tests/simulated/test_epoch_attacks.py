@@ -142,6 +142,7 @@ def test_last_block_of_epoch_is_finalized_even_if_its_leader_crashes() -> None:
         table.play(2, limit_ms=300_000)
 
 
+@pytest.mark.slow
 def test_validator_set_does_not_change_while_roll_waits_for_shares() -> None:
     """Attack A10: a validator that knows the dice could end the epoch to cancel the roll."""
     withholders = {i: adversary_factory("share-withholder", Random(i), ()) for i in range(4)}
@@ -157,6 +158,7 @@ def test_validator_set_does_not_change_while_roll_waits_for_shares() -> None:
         assert (final.membership.epoch, bool(final.closed)) == (0, True)
 
 
+@pytest.mark.slow
 def test_no_session_closes_betting_while_validator_change_is_due() -> None:
     """Otherwise a table with many sessions would always have a pending roll and never seal."""
     params = GameParams(betting_max_ms=20_000, max_sessions=100)

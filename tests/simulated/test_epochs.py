@@ -72,6 +72,7 @@ def test_rolls_and_epoch_changes_survive_message_loss_crashes_and_partition(
     )
 
 
+@pytest.mark.slow
 def test_keys_rotate_with_epoch_and_old_keys_are_erased_after_its_first_block() -> None:
     table = CrapsCluster(4, seed=7)
     table.play(1, limit_ms=300_000)

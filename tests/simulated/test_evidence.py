@@ -74,6 +74,7 @@ def bet_until_convicted(table: CrapsCluster) -> None:
     assert is_convicted(table)
 
 
+@pytest.mark.slow
 def test_evidence_is_persisted_before_it_is_sent(table: CrapsCluster) -> None:
     persist, *others = equivocate(table)
     assert isinstance(persist, Persist)
@@ -191,6 +192,7 @@ def test_convicted_validator_stays_excluded_from_leading_after_restart(
         assert is_trusted(table, index, slot=4)
 
 
+@pytest.mark.slow
 def test_node_stores_one_piece_of_evidence_per_offender_and_none_after_conviction(
     table: CrapsCluster,
 ) -> None:

@@ -21,6 +21,7 @@ def test_all_nodes_agree_on_balances_after_eight_rolls(n: int) -> None:
     assert any(roll.bets for roll in table.rolls)
 
 
+@pytest.mark.slow
 def test_table_without_dealt_secrets_stays_idle_and_rolls_once_they_arrive() -> None:
     table = CrapsCluster(4, seed=7)
     network = table.network

@@ -84,6 +84,7 @@ def test_removed_node_keeps_running_while_it_is_still_a_validator() -> None:
     assert not leaver.is_done
 
 
+@pytest.mark.slow
 def test_node_keeps_running_without_voting_after_stepping_down_as_validator() -> None:
     table = CrapsCluster(5, seed=1)
     assert table.submit_and_wait(4, SetVote(0)) == DONE
@@ -93,6 +94,7 @@ def test_node_keeps_running_without_voting_after_stepping_down_as_validator() ->
     table.settle()
 
 
+@pytest.mark.slow
 def test_non_voting_node_may_stop_as_soon_as_its_member_is_removed() -> None:
     table = CrapsCluster(4, seed=1, newcomers=1)
     table.join(4)
@@ -104,6 +106,7 @@ def test_non_voting_node_may_stop_as_soon_as_its_member_is_removed() -> None:
     table.play(1, limit_ms=300_000)
 
 
+@pytest.mark.slow
 def test_removal_during_a_roll_shuts_the_member_out_and_settles_the_roll_first() -> None:
     """A member who always has a roll pending could otherwise never be removed."""
     table = CrapsCluster(4, seed=1)

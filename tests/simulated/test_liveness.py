@@ -114,6 +114,7 @@ def test_single_block_is_finalized_after_500_nullified_views() -> None:
     assert table.network.counts.blocks == 1
 
 
+@pytest.mark.slow
 def test_view_timeout_backoff_resets_after_blocks_of_two_leaders_are_finalized() -> None:
     table = CounterCluster(4, seed=4)
     table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.PROPOSAL

@@ -56,6 +56,7 @@ def is_beacon_context_shared(table: CrapsCluster) -> bool:
     )
 
 
+@pytest.mark.slow
 def test_dice_beacon_and_chain_state_use_the_same_context_object_in_every_epoch() -> None:
     table = table_with_adversary("equivocator", seed=1)
     while table.replicas[0].final.membership.epoch == 0:

@@ -52,6 +52,7 @@ def close_betting(table: CrapsCluster) -> None:
     table.submit(shooter(table), Roll(0))
 
 
+@pytest.mark.slow
 def test_paused_table_reports_who_paused_it(table: CrapsCluster) -> None:
     table.submit_and_wait(2, SetPaused(1))
     table.settle()
@@ -60,6 +61,7 @@ def test_paused_table_reports_who_paused_it(table: CrapsCluster) -> None:
     assert diagnosis.player.startswith("the table was paused by player 2")
 
 
+@pytest.mark.slow
 def test_healthy_table_reports_waiting_for_a_player(table: CrapsCluster) -> None:
     diagnosis = diagnose(table)
     assert diagnosis.cause is Cause.PLAYERS
@@ -71,6 +73,7 @@ def test_healthy_table_reports_waiting_for_a_player(table: CrapsCluster) -> None
     assert diagnose(table).slots == (shooter(table),)
 
 
+@pytest.mark.slow
 def test_lost_quorum_is_reported_with_missing_validators(table: CrapsCluster) -> None:
     table.network.crash(2)
     table.network.crash(3)
@@ -107,6 +110,7 @@ def test_isolated_node_reports_all_peers_missing_despite_their_earlier_votes(
         assert "3 of 4 nodes must vote and 1 has (not connected" in diagnosis.player
 
 
+@pytest.mark.slow
 def test_leader_that_becomes_unresponsive_after_voting_is_reported_missing() -> None:
     """The leader's block and vote reach a follower and one of two responsive validators.
 
@@ -141,6 +145,7 @@ def test_leader_that_becomes_unresponsive_after_voting_is_reported_missing() -> 
         )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_notarized", [False, True])
 def test_node_reports_all_peers_missing_if_they_are_connected_but_unresponsive(
     table: CrapsCluster, is_notarized: bool
@@ -176,6 +181,7 @@ def test_node_reports_all_peers_missing_if_they_are_connected_but_unresponsive(
     assert (diagnosis.cause, set(diagnosis.slots)) == (Cause.VOTES, set(range(4)) - {index})
 
 
+@pytest.mark.slow
 def test_node_that_has_not_voted_yet_does_not_report_itself_missing(table: CrapsCluster) -> None:
     status = table.replicas[0].status()
     index = (status.validator_slots[status.progress.current.leader] + 1) % 4
@@ -186,6 +192,7 @@ def test_node_that_has_not_voted_yet_does_not_report_itself_missing(table: Craps
     assert (diagnosis.cause, set(diagnosis.slots)) == (Cause.VOTES, set(range(4)) - {index})
 
 
+@pytest.mark.slow
 def test_idle_table_reports_offline_validators_needed_for_quorum(table: CrapsCluster) -> None:
     """No vote is missing yet, but the next action would stall."""
     table.submit(shooter(table), *table._next_operations(shooter(table)))
@@ -209,6 +216,7 @@ def test_idle_table_reports_offline_validators_needed_for_quorum(table: CrapsClu
     )
 
 
+@pytest.mark.slow
 def test_roll_without_enough_shares_reports_validators_that_did_not_reveal_theirs(
     table: CrapsCluster,
 ) -> None:
@@ -253,6 +261,7 @@ def test_node_without_a_vote_reports_a_stall_only_while_a_closed_roll_lacks_shar
     assert diagnose(table, follower).stall is None
 
 
+@pytest.mark.slow
 def test_table_without_dice_secrets_reports_the_validators_that_must_deal_them() -> None:
     table = CrapsCluster(4, seed=6)
     dealing_frames = (FrameType.DEAL, FrameType.ACK)
@@ -272,6 +281,7 @@ def test_table_without_dice_secrets_reports_the_validators_that_must_deal_them()
     assert (diagnosis.cause, diagnosis.slots) == (Cause.VOTES, (2, 3))
 
 
+@pytest.mark.slow
 def test_node_missing_blocks_reports_that_it_is_behind(table: CrapsCluster) -> None:
     """The node receives certificates but no blocks."""
     block_frames = (FrameType.PROPOSAL, FrameType.DRAFT, FrameType.BLOCKS)
@@ -287,6 +297,7 @@ def test_node_missing_blocks_reports_that_it_is_behind(table: CrapsCluster) -> N
     assert diagnose(table, 3).cause is Cause.PLAYERS
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("links_stay_up", [True, False])
 def test_node_missing_blocks_reports_the_absent_validators_if_there_is_no_quorum(
     table: CrapsCluster, *, links_stay_up: bool

@@ -172,6 +172,7 @@ def test_tick_of_the_game_clock_holds_up_no_bet_in_a_backdated_window(age_ms: in
     assert table.submit_and_wait(1, FIELD_BET) == DONE
 
 
+@pytest.mark.slow
 def test_automatic_pauses_from_other_sessions_do_not_keep_the_timer_from_rolling() -> None:
     """The cheater never rolls, and pauses the table again whenever a player has ended the pause."""
     table = table_with_dice()
@@ -190,6 +191,7 @@ def test_automatic_pauses_from_other_sessions_do_not_keep_the_timer_from_rolling
     assert any(roll.session == 0 for roll in table.rolls)
 
 
+@pytest.mark.slow
 def test_validator_cannot_keep_the_timer_from_rolling_by_switching_its_vote_off_and_on() -> None:
     """Its rolls in another session keep the epoch open, and ticks arrive while its vote is off."""
     params = GameParams(betting_min_ms=1_000, betting_max_ms=2_000, max_sessions=100)

@@ -479,6 +479,7 @@ async def test_listener_accepts_ipv6_and_groups_addresses_by_64_bit_prefix() -> 
     assert endpoint.network_prefix("fe80::1%eth0") == endpoint.network_prefix("fe80::2")
 
 
+@pytest.mark.slow
 async def test_frames_buffered_by_send_nowait_precede_those_of_the_next_send() -> None:
     async with link_with_paused_reader() as (link, read):
         frames = [b"%d " % i + bytes(10_000) for i in range(2_000)]

@@ -407,6 +407,7 @@ def test_flipped_bit_in_a_signed_message_fails_verification(name: str) -> None:
         assert not accepted, flipped.hex()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", [name for name in GOLDENS if name not in SIGNED])
 def test_flipped_bit_in_an_unsigned_message_is_rejected_or_changes_its_value(name: str) -> None:
     golden = GOLDENS[name]

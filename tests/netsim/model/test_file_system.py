@@ -66,6 +66,7 @@ def write_in_unsynced_directory(root: Path) -> None:
     write_file(root / "new" / "b", NEW, replace=False)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "expected"),
     [
@@ -86,6 +87,7 @@ def test_power_cut_leaves_exactly_the_possible_states(
     assert set(remains(tmp_path, change)) == expected
 
 
+@pytest.mark.slow
 def test_seed_decides_the_loss_wherever_the_directory_is(tmp_path: Path) -> None:
     assert remains(tmp_path / "one", overwrite) == remains(tmp_path / "two", overwrite)
 
@@ -99,6 +101,7 @@ def test_file_that_comes_back_is_not_a_copy(tmp_path: Path) -> None:
     assert list(tmp_path.iterdir()) == [root]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("setting", "checkpoints", "rows"),
     [

@@ -227,6 +227,7 @@ def test_token_needs_its_plugins_unchanged_except_for_line_endings(netsim: Netsi
             assert reason in out
 
 
+@pytest.mark.slow
 @pytest.mark.simulation
 def test_shrunk_scenario_expects_only_what_it_covers(netsim: Netsim) -> None:
     faults = 'fault = [{kind = "pause", at = "10ms", for = "10ms"}]\n'

@@ -40,6 +40,7 @@ LEFT_OUT = {
 """The requests and operations that no simulated person makes, by reason."""
 
 
+@pytest.mark.slow
 def test_people_make_every_request_that_is_not_listed_as_left_out() -> None:
     folder = ROOT / "netsim" / "tiers" / "node"
     code = "".join(path.read_text(encoding="utf-8") for path in folder.glob("*.py"))

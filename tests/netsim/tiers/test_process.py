@@ -203,6 +203,7 @@ async def receive_exactly(stream: trio.SocketStream, count: int) -> bytes:
     return data
 
 
+@pytest.mark.slow
 async def test_proxy_does_not_schedule_a_backlog_behind_a_bandwidth_limit() -> None:
     async with proxied_pair() as pair, pair.connected() as (a, b):
         model = pair.proxies.model

@@ -146,6 +146,7 @@ def test_guests_bet_and_shoot_at_sic_bo_but_not_while_their_host_is_down() -> No
     assert all(run.result().counters[name] for name in scenario.expect.counters)
 
 
+@pytest.mark.slow
 @pytest.mark.simulation
 @pytest.mark.parametrize("seed", [2, 3])
 def test_guest_who_is_removed_while_a_bet_waits_causes_no_violation(seed: int) -> None:

@@ -255,6 +255,7 @@ def test_stall_is_not_attributed_to_a_node_that_left_long_before(session: Sessio
     assert "no block for 10 s; anna's node reported: waiting" in session.summary().text
 
 
+@pytest.mark.slow
 def test_recording_that_was_copied_from_a_running_node_is_no_absence(session: Session) -> None:
     session.reports[DAN].runs[:] = [NodeRun(START_MS, FAULT_START_MS)]
     session.stall([ANNA], (100_000, 110_000))

@@ -63,6 +63,7 @@ async def test_joining_player_refuses_rules_with_a_negative_house_edge(tmp_path:
         assert anna.data_dir.table_ids() == ben.data_dir.table_ids() == []
 
 
+@pytest.mark.slow
 async def test_joining_player_signs_sound_house_rules(tmp_path: Path) -> None:
     async with party(tmp_path) as players:
         anna, ben = await players.player("anna"), await players.player("ben", options=UNATTENDED)

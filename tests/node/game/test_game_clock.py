@@ -149,6 +149,7 @@ def test_each_session_with_bets_finishes_its_hand_and_later_hands_do_not_count()
     assert is_over(game)
 
 
+@pytest.mark.slow
 def test_taking_a_bet_down_before_every_roll_delays_the_end_only_by_the_overtime() -> None:
     game = timed_game().open_session(2)
     game.bet(2, FIELD, 1, slot=1)

@@ -56,6 +56,7 @@ def match_seconds(seed: int, watchers: int) -> int:
     raise AssertionError(f"match {seed} did not end within an hour")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("watchers", MEDIAN_SECONDS_BEFORE)
 def test_median_match_is_at_most_a_tenth_longer_than_when_watchers_sat_out(watchers: int) -> None:
     median = statistics.median(match_seconds(seed, watchers) for seed in range(50))

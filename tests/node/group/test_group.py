@@ -53,6 +53,7 @@ async def play_again(first: Player, *others: Player) -> TableView:
     return await together(first, *others, after=old)
 
 
+@pytest.mark.slow
 async def test_start_approves_the_lobby_and_its_phones_need_no_further_tap(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")
@@ -66,6 +67,7 @@ async def test_start_approves_the_lobby_and_its_phones_need_no_further_tap(tmp_p
         await bob.view(lambda view: player_names(view) == ["Ann", "Bob", "Gina"])
 
 
+@pytest.mark.slow
 async def test_nobody_starts_with_a_computer_that_their_screen_did_not_show(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob, cy = [await group.player(name) for name in ("Ann", "Bob", "Cy")]
@@ -82,6 +84,7 @@ async def test_nobody_starts_with_a_computer_that_their_screen_did_not_show(tmp_
         await together(ann, bob, cy)
 
 
+@pytest.mark.slow
 async def test_a_request_just_before_start_waits_for_the_table(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")
@@ -127,6 +130,7 @@ async def test_continue_carries_the_hand_and_play_again_starts_over(
         assert (await play_again(ann)).match == first
 
 
+@pytest.mark.slow
 async def test_continue_after_the_last_hand_is_a_new_match_with_the_buy_in(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")
@@ -144,6 +148,7 @@ async def test_continue_after_the_last_hand_is_a_new_match_with_the_buy_in(tmp_p
         assert not table_of(ann).runtime.table.descriptor.keeps_stacks
 
 
+@pytest.mark.slow
 async def test_continue_after_the_end_starts_a_new_game_of_the_full_length(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")
@@ -159,6 +164,7 @@ async def test_continue_after_the_end_starts_a_new_game_of_the_full_length(tmp_p
         assert not table_of(ann).runtime.table.descriptor.continues
 
 
+@pytest.mark.slow
 async def test_first_link_leads_to_the_third_game(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.table("Ann", "Bob")
@@ -170,6 +176,7 @@ async def test_first_link_leads_to_the_third_game(tmp_path: Path) -> None:
         assert (await together(ann, bob)).chain == third.chain
 
 
+@pytest.mark.slow
 async def test_link_of_an_offline_host_resumes_the_unfinished_game(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.table("Ann", "Bob")
@@ -180,6 +187,7 @@ async def test_link_of_an_offline_host_resumes_the_unfinished_game(tmp_path: Pat
         assert (await bob.view()).chain == chain
 
 
+@pytest.mark.slow
 async def test_crashed_player_is_offered_the_continued_game_and_needs_no_approval(
     tmp_path: Path,
 ) -> None:
@@ -200,6 +208,7 @@ async def test_crashed_player_is_offered_the_continued_game_and_needs_no_approva
         await together(ann, bob, cy, after=old.chain_id.hex())
 
 
+@pytest.mark.slow
 async def test_phone_key_that_is_also_submitted_as_a_computer_gets_only_a_phones_seat(
     tmp_path: Path,
 ) -> None:
@@ -214,6 +223,7 @@ async def test_phone_key_that_is_also_submitted_as_a_computer_gets_only_a_phones
             assert view.players[-1].guest
 
 
+@pytest.mark.slow
 async def test_validator_removed_at_a_small_table_stays_out(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, cy, mal = await group.table("Ann", "Cy", "Mal")
@@ -237,6 +247,7 @@ async def test_validator_removed_at_a_small_table_stays_out(tmp_path: Path) -> N
         assert "removed" in await mal.error()
 
 
+@pytest.mark.slow
 async def test_remover_does_not_continue_without_a_member_that_has_only_just_connected(
     tmp_path: Path,
 ) -> None:
@@ -275,6 +286,7 @@ async def test_removed_phone_with_a_new_key_needs_a_click_despite_the_old_link(
         assert "declined" in str(await ann.ask_as_phone(GINA_AGAIN, "Gina", secret))
 
 
+@pytest.mark.slow
 async def test_phone_is_seated_at_the_next_table_although_its_host_is_gone(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob, cy = await group.table("Ann", "Bob", "Cy")
@@ -292,6 +304,7 @@ async def test_phone_is_seated_at_the_next_table_although_its_host_is_gone(tmp_p
         await bob.view(lambda view: "Gina" in player_names(view))
 
 
+@pytest.mark.slow
 async def test_reset_link_refuses_strangers_and_still_lets_friends_in(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.table("Ann", "Bob")
@@ -304,6 +317,7 @@ async def test_reset_link_refuses_strangers_and_still_lets_friends_in(tmp_path: 
         await together(ann, bob)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lets_back", [False, True])
 async def test_host_who_missed_a_removal_is_told(tmp_path: Path, lets_back: bool) -> None:
     async with party(tmp_path) as group:
@@ -331,6 +345,7 @@ async def test_host_who_missed_a_removal_is_told(tmp_path: Path, lets_back: bool
         assert "removed" in await mal.error()
 
 
+@pytest.mark.slow
 async def test_full_lobby_of_the_app_waits_for_start(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
@@ -342,6 +357,7 @@ async def test_full_lobby_of_the_app_waits_for_start(tmp_path: Path) -> None:
         assert not (await ann.lobby()).agreement.has_agreed
 
 
+@pytest.mark.slow
 async def test_deleting_a_group_does_not_bring_back_a_link_that_was_reset(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.table("Ann", "Bob")

@@ -37,6 +37,7 @@ MEMBERS = (AddressEntry(ANN.identity, "Ann", ("x" * 80,) * 8),) * 1_200
 LARGE = Presence(ANN, answer=(Answer(members=MEMBERS),))
 
 
+@pytest.mark.slow
 async def test_link_closes_after_a_few_seconds_unless_the_node_extends_it() -> None:
     async with open_links() as links:
         (short, _), (long, kept) = await links.connect(), await links.connect()
@@ -133,6 +134,7 @@ async def test_known_computer_does_not_wait_for_the_turns_of_strangers() -> None
         assert peer.presence is not None
 
 
+@pytest.mark.slow
 async def test_copies_keep_their_links_and_count_until_one_has_gone() -> None:
     async with open_links() as links:
         first, _ = await links.connect("a")
@@ -148,6 +150,7 @@ async def test_copies_keep_their_links_and_count_until_one_has_gone() -> None:
         assert not links.peers.check_copies()
 
 
+@pytest.mark.slow
 async def test_only_the_latest_keys_are_watched_for_copies() -> None:
     async with open_links() as links:
         for program in "aba":
@@ -168,6 +171,7 @@ async def test_presence_that_was_overtaken_is_ignored() -> None:
         assert peer.presence.is_suspended
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("presence", [Presence(ANN), LARGE], ids=["small", "large"])
 async def test_flood_of_presences_is_read_at_the_limited_rate(presence: Presence) -> None:
     async with open_links() as links, trio.open_nursery() as nursery:

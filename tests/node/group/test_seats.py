@@ -84,6 +84,7 @@ def test_waiting_phone_is_not_approved_once_the_party_is_full() -> None:
     assert (ann.listed, ann.desk.due_approvals(ann.venue)) == (["late"], [])
 
 
+@pytest.mark.slow
 def test_hall_bounds_its_queue_and_approves_one_block_at_a_time() -> None:
     ann = host()
     ann.table.membership.open_hall()

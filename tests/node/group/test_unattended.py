@@ -118,6 +118,7 @@ async def test_game_ends_once_its_players_have_left_unless_it_is_paused(
         assert (await podium(host)).seconds is None
 
 
+@pytest.mark.slow
 async def test_every_request_that_would_need_the_owner_is_refused_with_its_reason(
     tmp_path: Path,
 ) -> None:

@@ -12,6 +12,7 @@ from tests.node.tables import make_mesh
 from transport.base import Address
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("autojump_clock")
 async def test_node_ends_with_the_last_of_many_announcements_that_arrive_at_once() -> None:
     """A peer that joins and restarts sends four. Without the last, phones would lack a fallback."""

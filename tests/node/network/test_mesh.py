@@ -340,6 +340,7 @@ async def test_node_with_a_public_address_is_hidden_from_nobody() -> None:
         assert own.mesh._is_hidden_from(own.mesh._peers[1]) == is_hidden
 
 
+@pytest.mark.slow
 async def test_flooding_peer_is_limited_by_its_inbox_and_does_not_starve_other_peers() -> None:
     async with running_meshes(3, start=[0]) as (peers, _nursery):
         peer, flooder, honest = peers
@@ -412,6 +413,7 @@ async def test_inbox_holds_at_most_two_frames_of_the_maximum_size() -> None:
         assert peer_state.inbox_bytes == sum(map(len, peer_state.inbox)) <= 2 * MESSAGE_BYTES_MAX
 
 
+@pytest.mark.slow
 async def test_peer_that_does_not_read_fills_only_its_own_send_queue() -> None:
     async with running_meshes(3, start=[0, 1]) as (peers, _nursery):
         peer, reader, _ = peers

@@ -797,6 +797,7 @@ def test_audit_refutes_a_store_that_belongs_to_another_table(
         audit_data_dir(root, None)
 
 
+@pytest.mark.slow
 def test_proof_file_over_the_size_limit_is_rejected_before_parsing(tmp_path: Path) -> None:
     path = tmp_path / "long.proof"
     path.write_bytes(MAGIC + bytes(BUNDLE_BYTES_MAX))

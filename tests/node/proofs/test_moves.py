@@ -54,6 +54,7 @@ def cli(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> Commands:
     return Commands(tmp_path / "data", capsys)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "when", "dealers"),
     [
@@ -89,6 +90,7 @@ def test_roll_and_bet_are_proved_wherever_a_lid_interrupts_the_roll(
     assert (bet["player"], bet["won"], bet["end_height"]) == ("anna", won, roll["height"])
 
 
+@pytest.mark.slow
 def test_bet_that_only_the_absent_player_saw_as_final_is_proved_with_its_house(
     cli: Commands,
 ) -> None:
@@ -114,6 +116,7 @@ def test_bet_that_only_the_absent_player_saw_as_final_is_proved_with_its_house(
     assert_refuted(unmoved, "is not final")
 
 
+@pytest.mark.slow
 def test_founder_is_named_by_its_slot_and_needs_no_earlier_table(cli: Commands) -> None:
     first = MovingGame()
     second = first.move(BEN, CARLA)
@@ -139,6 +142,7 @@ def test_bet_that_comes_down_with_the_move_is_proved(cli: Commands) -> None:
     assert_refuted(replace(cli.bundle, down=(before, replace(after, seats=()))), "the seats do not")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_seal_final", [False, True])
 def test_game_is_proved_across_a_move_at_the_end_of_an_epoch(
     cli: Commands, is_seal_final: bool
@@ -155,6 +159,7 @@ def test_game_is_proved_across_a_move_at_the_end_of_an_epoch(
     assert cli.prove("--bet", cli.last_bet())["bet"]["player"] == "anna"
 
 
+@pytest.mark.slow
 def test_roll_that_a_move_has_left_out_is_reported_and_proves_nothing(cli: Commands) -> None:
     first = MovingGame()
     first.act(BEN, FIELD)
@@ -171,6 +176,7 @@ def test_roll_that_a_move_has_left_out_is_reported_and_proves_nothing(cli: Comma
     assert_refuted(replace(cli.bundle, rolls=left_out), "was not carried to the next table")
 
 
+@pytest.mark.slow
 def test_computer_that_lacks_the_last_blocks_before_a_move_says_so(cli: Commands) -> None:
     first = MovingGame()
     first.act(BEN, FIELD)

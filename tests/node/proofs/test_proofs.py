@@ -260,6 +260,7 @@ def test_block_too_far_below_a_finalization_has_no_proof_but_its_descendants_hav
     assert [proof and len(proof.path) for proof in proofs] == [None, None, 3, 2, 1, 0]
 
 
+@pytest.mark.slow
 @pytest.mark.simulation
 def test_block_after_an_idle_period_proves_that_its_parent_is_final() -> None:
     table = SignedTable()

@@ -57,6 +57,7 @@ def inherit(
     return rolls, counters.history.gaps
 
 
+@pytest.mark.slow
 def test_roll_in_a_block_that_is_not_final_is_kept(table: ResultTable, tmp_path: Path) -> None:
     table.stall()
     hide_finality(table, lambda: not table.replicas[2].notarized.closed)
@@ -68,6 +69,7 @@ def test_roll_in_a_block_that_is_not_final_is_kept(table: ResultTable, tmp_path:
     assert inherit(tmp_path, table, checkpoint, records) == (table.rolls, [])
 
 
+@pytest.mark.slow
 def test_roll_that_the_move_settles_is_kept(table: ResultTable, tmp_path: Path) -> None:
     table.stall()
     table.network.should_drop = lambda _sender, _to, data: data[0] == FrameType.VOTE
@@ -80,6 +82,7 @@ def test_roll_that_the_move_settles_is_kept(table: ResultTable, tmp_path: Path) 
     assert inherit(tmp_path, table, checkpoint, records) == (table.rolls, [])
 
 
+@pytest.mark.slow
 def test_missed_rolls_leave_a_gap_and_those_of_another_branch_are_dropped(
     table: ResultTable, tmp_path: Path
 ) -> None:

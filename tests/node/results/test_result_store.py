@@ -294,6 +294,7 @@ def held_result(table: str, height: int, on_hold: int, source: Source, names: st
     return HeldResult(summary_id(result.summary), result, source, Decision.NONE, b"")
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(
     st.lists(

@@ -24,6 +24,7 @@ def counters_of(status: dict[str, Any]) -> dict[str, Any]:
     return {name: status[name] for name in (*names, *games)}
 
 
+@pytest.mark.slow
 async def test_recent_rolls_and_counters_survive_a_restart(data_dir: DataDir) -> None:
     async with solo_client(data_dir) as client:
         before, status = await play_rolls(client, ROLLS), await client.call(GetStatus())
@@ -72,6 +73,7 @@ async def test_statistics_missing_from_the_file_are_rebuilt_from_the_store_after
     assert status_after["fairness"] == status["fairness"]
 
 
+@pytest.mark.slow
 async def test_fairness_command_computes_from_the_store_what_the_solo_client_reported(
     data_dir: DataDir, capsys: pytest.CaptureFixture[str]
 ) -> None:

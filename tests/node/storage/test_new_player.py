@@ -39,6 +39,7 @@ def replace_until(data_dir: DataDir, calls: int) -> None:
         sys.setprofile(None)
 
 
+@pytest.mark.slow
 def test_interrupted_start_disables_the_keys_and_a_second_call_finishes_it(tmp_path: Path) -> None:
     interruptions = 0
     for calls in count():

@@ -259,6 +259,7 @@ def count_rows(journal: Store, table: str) -> int:
         return int(db.execute(f"SELECT count(*) FROM {table}").fetchone()[0])
 
 
+@pytest.mark.slow
 def test_old_votes_and_certificates_are_pruned(journal: NodeStore) -> None:
     journal.append([certificate(1, kind=2), vote(1, kind=2)])
     for height in range(1, 3 * store.FINALS_PER_PRUNING + 1):
@@ -274,6 +275,7 @@ def test_old_votes_and_certificates_are_pruned(journal: NodeStore) -> None:
     journal.check()
 
 
+@pytest.mark.slow
 def test_newest_vote_survives_pruning_after_the_node_stops_voting(journal: NodeStore) -> None:
     journal.append([vote(1), vote(2), vote(2, kind=3)])
     for height in range(1, 2 * store.FINALS_PER_PRUNING + 1):

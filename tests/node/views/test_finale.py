@@ -57,6 +57,7 @@ def before_the_end(seed: int) -> GameHarness:
     return game
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", [0, 1])
 def test_prediction_is_the_result_of_really_rolling_each_total(seed: int) -> None:
     game = before_the_end(seed)

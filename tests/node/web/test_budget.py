@@ -213,6 +213,7 @@ async def test_one_costly_tap_does_not_wait_until_thousands_have_used_as_much(
         assert await load.request(ANN, MS) < 12  # As much for each takes 20 s.
 
 
+@pytest.mark.slow
 async def test_seat_that_met_a_long_pause_of_the_node_is_not_made_to_wait_for_it(
     autojump_clock: MockClock,
 ) -> None:

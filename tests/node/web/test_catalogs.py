@@ -131,10 +131,12 @@ def test_standalone_file_has_the_catalogs_and_the_bundle_but_not_its_source() ->
     assert {Path(path) for path, _ in packed if Path(path).is_relative_to(web)} == served
 
 
+@pytest.mark.slow
 def test_page_uses_exactly_the_english_keys() -> None:
     assert list(page_problems(ENGLISH, SCRIPTS + read_build()["index.html"].decode())) == []
 
 
+@pytest.mark.slow
 def test_node_sends_exactly_the_english_codes_with_their_values() -> None:
     needs, texts = values_by_key(ENGLISH), [(f"node.{code}", names) for code, names in node_texts()]
     assert {key for key, _ in texts} == {key for key in needs if key.startswith("node.")}

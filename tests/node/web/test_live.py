@@ -48,6 +48,7 @@ def action(host: GuestHost, seq: int) -> Json:
     return {"type": "action", "id": seq, "envelope": signed.envelope}
 
 
+@pytest.mark.slow
 async def test_one_socket_takes_a_phone_from_the_lobby_to_its_bets(tmp_path: Path) -> None:
     async with hosting_lobby(tmp_path) as host, host.socket(GUS) as socket:
         assert (await socket.next("app", "table"))["state"]["stage"] == "lobby"
@@ -70,6 +71,7 @@ async def test_one_socket_takes_a_phone_from_the_lobby_to_its_bets(tmp_path: Pat
             )
 
 
+@pytest.mark.slow
 async def test_socket_counts_toward_a_seat_only_while_its_phone_has_one(host: GuestHost) -> None:
     async with host.socket(GUS) as socket:
         await socket.next("table")
@@ -92,6 +94,7 @@ async def test_socket_counts_toward_a_seat_only_while_its_phone_has_one(host: Gu
         ]
 
 
+@pytest.mark.slow
 async def test_socket_that_names_no_key_loses_the_share_of_its_lost_seat(host: GuestHost) -> None:
     await host.join(GUS, "Gus")
     proof = GUS.identity.public_key + GUS.sign_link(pass_digest(host.address))

@@ -282,6 +282,7 @@ async def test_code_shows_the_table_but_no_local_address(host: GuestHost) -> Non
         assert (await get(host, f"{API}/live", origin=origin)).status == 403
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform == "win32", reason="Windows cannot rename an open file")
 async def test_unreadable_store_shows_no_local_path(host: GuestHost, tmp_path: Path) -> None:
     assert (await get(host, f"{API}/rolls/1", code_of(host))).status == 404
@@ -300,6 +301,7 @@ async def test_public_code_invites_no_computer(host: GuestHost) -> None:
         assert group.desk.invites_computer(group.roster, group.codes(), key, secret) == invites
 
 
+@pytest.mark.slow
 async def test_removal_keeps_the_link_and_reset_keeps_only_the_seats(host: GuestHost) -> None:
     code, local_code = code_of(host), host.invite
     for keys, name in (GUS, "Gus"), (MAL, "Mal"):
@@ -315,6 +317,7 @@ async def test_removal_keeps_the_link_and_reset_keeps_only_the_seats(host: Guest
         assert not await is_admitted(host, refused)
 
 
+@pytest.mark.slow
 async def test_only_a_phone_that_nobody_has_removed_needs_no_code(host: GuestHost) -> None:
     place = host.table.place
     for keys, name in (GUS, "Gus"), (MAL, "Mal"):
@@ -345,6 +348,7 @@ async def test_pass_counts_only_at_a_table_that_still_has_its_address(
         host.server.visitor(request)
 
 
+@pytest.mark.slow
 async def test_no_code_outlasts_its_address_but_a_seat_does(host: GuestHost) -> None:
     await ask(host, GUS, "Gus")
     await host.wait_for_guest("Gus")
@@ -414,6 +418,7 @@ async def test_watcher_is_cut_off_when_the_link_ends(host: GuestHost, *, resets:
         assert socket.document["guest_address"] == URL
 
 
+@pytest.mark.slow
 async def test_socket_of_a_seat_outlasts_a_reset_but_not_its_removal(host: GuestHost) -> None:
     await ask(host, GUS, "Gus")
     await host.wait_for_guest("Gus")
@@ -459,6 +464,7 @@ async def test_sockets_without_the_code_do_not_evict_a_phone_in_the_lobby(lobby:
         assert len(lobby.server.live.admitted) == 1
 
 
+@pytest.mark.slow
 async def test_socket_that_looked_local_ends_when_the_table_becomes_public(host: GuestHost) -> None:
     await host.server.set_public_url("")
     async with host.socket() as socket:

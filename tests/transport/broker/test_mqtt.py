@@ -259,6 +259,7 @@ async def test_publishes_for_a_broker_that_does_not_read_take_bounded_memory(
         session._unsent.clear()
 
 
+@pytest.mark.slow
 async def test_broker_that_stops_delivering_to_an_idle_client_is_given_up(
     nursery: trio.Nursery, mock_clock: MockClock
 ) -> None:

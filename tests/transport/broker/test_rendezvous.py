@@ -529,6 +529,7 @@ async def test_streams_of_non_members_are_limited(
     await others[2].dial(host)
 
 
+@pytest.mark.slow
 async def test_flood_is_read_at_a_limited_rate_while_the_link_moves_on(
     pair: Pair, brokers: list[Broker], autojump_clock: MockClock
 ) -> None:

@@ -1,5 +1,6 @@
 """The outlook for the next roll, compared with what the state machine really pays."""
 
+import pytest
 from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
@@ -28,6 +29,7 @@ def paid_by_bank(closed: GameState, outcome: int) -> int:
     return closed.bank - state.bank
 
 
+@pytest.mark.slow
 @settings(max_examples=40)
 @given(st.lists(ROUNDS, min_size=2, max_size=5), st.sampled_from([0, 500]), st.integers(0, 1))
 def test_outlook_has_the_worst_and_best_real_payout_of_each_total(
