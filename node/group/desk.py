@@ -410,6 +410,8 @@ class Desk:
         self._follow(venue.roster)
         self._drop_expired(venue, now_ms, keep=identity)
         old = self._queue.get(identity)
+        if old is None and self._declined:
+            self._declined.discard(request_id(request.applicant))
         arrival = next(self._arrivals) if old is None else old.arrival
         new = Waiting(request, source, now_ms + lifetime_ms, self._pool_of(request), arrival)
         obstacle = self._refusal(venue, new) or self._hold(venue, new)
@@ -524,10 +526,12 @@ class Desk:
         return next(filter(is_free, itertools.chain([name], numbered)))
 
     def withdraw(self, identity: bytes) -> None:
-        """Drop the request of an applicant. They may ask again, even if they were declined."""
+        """Drop the request of an applicant.
+
+        A decline still applies to another validator's approval, until the applicant asks again.
+        """
         if (waiting := self._queue.pop(identity)) is not None:
             self._clicked.discard(waiting.request.id)
-            self._declined.discard(request_id(waiting.request.applicant))
 
     def _drop_seated(self, identity: bytes) -> None:
         """Drop the request of a new member, and note the address from which a phone has asked."""

@@ -577,6 +577,18 @@ def test_declined_phone_is_not_seated_when_another_validator_approves_it() -> No
     assert table.settle() == []
 
 
+@pytest.mark.parametrize("guest", [0, 1])
+def test_decline_outlasts_its_answer_while_another_approval_is_on_the_chain(guest: int) -> None:
+    table = Table("Ann", "Bob")
+    ann, bob = table.clerks
+    ann.ask("Gina", guest)
+    table.membership.approve(bob.slot, ann.requests[0].applicant)
+    ann.click(approves=False)
+    assert "Ann declined" in ann.ask("Gina", guest)
+    assert (table.settle(), ann.listed) == ([], [])
+    assert (ann.ask("Gina", guest), ann.listed) == ("", ["Gina"])
+
+
 def test_source_whose_requests_keep_being_declined_needs_the_invite(ann: Clerk) -> None:
     for number in range(DECLINES_PER_SOURCE):
         assert ann.ask(f"p{number}", invited=False) == ""
