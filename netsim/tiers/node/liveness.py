@@ -97,7 +97,20 @@ class Recovery:
             if own.game == table.game and not own.has_ended:
                 yield f"split: tables {own.number} and {table.number} play the same game"
             elif not (company or (host, table.game) in self._tables.last_opened):
-                yield f"split: node {host} plays alone instead of at table {table.number}"
+                (alone,) = players
+                if any(self._knows(alone, each) and self._knows(each, alone) for each in others):
+                    yield f"split: node {host} plays alone instead of at table {table.number}"
+
+    def _knows(self, player: Player, other: Player) -> bool:
+        """Return True if `other` is approved, or was in the last company (PROTOCOL 15.1)."""
+        computer, tables = player.computer, self._tables
+        if computer.place is None or computer.runtime is None:
+            return True  # It is between two tables, and a later call will tell.
+        roster, current = computer.place.group.roster, tables.of(computer.runtime)
+        approved = (tables.hosts.numbers.get(entry.identity) for entry in roster.entries)
+        earlier = (table.visitors for table in tables if table is not current)
+        shared = [hosts for hosts in earlier if computer.index in hosts and len(hosts) > 1]
+        return other.computer.index in {*approved, *(shared[-1] if shared else ())}
 
     async def find_problem_at_rest(self) -> str:
         """Check that the tables are idle, and that phones and standings are up to date.
