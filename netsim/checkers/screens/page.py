@@ -184,9 +184,9 @@ def check_lobby(state: Json, hands: int, sizes: Sizes) -> None:
         players, count = lobby["players"], lobby["count"]
         expect("the length of the match", lobby["hands"], hands)
         expect("the number of listed players", len(players), min(count, sizes.rail))
-        computers = sum(player["kind"] == "computer" for player in players)
-        least, most = (computers - 1) // 3, (computers + count - len(players) - 1) // 3
-        require(least <= lobby["tolerated"] <= most, "a wrong number of computers that may fail")
+        computers, phones = lobby["computers"], sum(each["kind"] == "phone" for each in players)
+        require(1 <= computers <= count - phones, "more computers than are in the lobby")
+        expect("the number of computers that may fail", lobby["tolerated"], (computers - 1) // 3)
 
 
 def check_player_list(shown: Json, truth: Truth, search: str, offset: int) -> None:

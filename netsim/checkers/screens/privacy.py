@@ -11,7 +11,7 @@ _PRIVATE_IN_VIEW = "pending", "offer", "offer_text", "removed_names", "addresses
 _PUBLIC_IN_APP = "stage", "build", "lobby"
 _PUBLIC_IN_LOBBY = (
     "table", "group", "chain", "host", "is_table", "terms", "hands", "hall", "game", "players",
-    "count", "tolerated", "has_network", "agreement", "phone_start",
+    "count", "computers", "tolerated", "has_network", "agreement", "phone_start",
 )  # fmt: skip
 
 

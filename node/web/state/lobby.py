@@ -52,7 +52,8 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
         players: The host and then the others, in order of arrival, which gives their colors. A
             phone gets only the first `RAIL_PLAYERS`.
         count: The length of the whole list of `players`.
-        tolerated: How many of the computers may go offline without pausing the game.
+        computers: How many computers would start the game. Start may leave out a listed one.
+        tolerated: How many of those may go offline without pausing the game.
         agreement: On a computer, what Start or Ready would agree to, and the missing players.
         removed_names: On a computer, the names on its player's removed list.
         link: The link for phones and computers, or only the invite if phones cannot join.
@@ -83,6 +84,7 @@ class LobbyState(msgspec.Struct, frozen=True, kw_only=True):
     game: str = ""
     players: tuple[LobbyPlayer, ...]
     count: int
+    computers: int
     tolerated: int
     agreement: Agreement = msgspec.field(default_factory=Agreement)
     removed_names: tuple[str, ...] = ()
@@ -125,6 +127,7 @@ def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
     is_table = lobby.players[0].name.endswith(TABLE_MARK)
     params, rules = decode_params(lobby.params), _rules(lobby.params)
     terms = table_summary(params, rules)
+    computers = max(1, len(lobby.agreement.computers))
     return LobbyState(
         game=variant_of(rules),
         table=lobby.table,
@@ -139,7 +142,8 @@ def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
             LobbyPlayer(player.name, player.kind) for player in lobby.players[:RAIL_PLAYERS]
         ),
         count=len(lobby.players),
-        tolerated=faults_tolerated(max(1, len(lobby.agreement.computers))),
+        computers=computers,
+        tolerated=faults_tolerated(computers),
         phone_start=lobby.phone_start,
     )
 

@@ -81,7 +81,7 @@ Open = Callable[..., Page]
 LOBBY = LobbyState(
     table="Friday", group="", chain="", host="Anna", you="Anna", is_host=True,
     terms=(Text("terms_craps"),), game="craps",
-    tolerated=0, count=1, players=(LobbyPlayer("Anna", "computer"),),
+    computers=1, tolerated=0, count=1, players=(LobbyPlayer("Anna", "computer"),),
 )  # fmt: skip
 
 

@@ -88,6 +88,12 @@ def test_shooter_waits_for_a_seated_player_who_is_not_listed(
     )
 
 
+def test_lobby_counts_only_the_computers_that_would_start(show: Open) -> None:
+    players = tuple(LobbyPlayer(name, "computer") for name in ("Anna", "Ben", "Carla", "Dev"))
+    page = show(AppState(stage="lobby", lobby=replace(LOBBY, players=players, computers=3)))
+    expect(page.get_by_text("3 computers: play pauses if one drops.")).to_be_visible()
+
+
 def test_host_finds_and_declines_one_of_a_crowded_lobby(show: Open) -> None:
     page = show(lobby_of(1_000))
     expect(page.locator(".arrivals li")).to_have_count(20)

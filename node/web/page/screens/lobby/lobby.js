@@ -188,8 +188,7 @@ const linkAndCode = ({ address, link, networks, qr, internet_notice: notice }) =
 ];
 
 /** @param {LobbyState} lobby */
-function toleranceText({ players, tolerated }) {
-  const count = players.filter((player) => player.kind === "computer").length;
+function toleranceText({ computers: count, tolerated }) {
   const key = count === 1 ? "alone" : tolerated > 1 ? "some" : tolerated ? "single" : "none";
   return t(`lobby.tolerance.${key}`, { count, tolerated });
 }
