@@ -24,6 +24,7 @@ from node.errors import NodeEndedError, OperatorError
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.results.report import StandingsReport
+from node.texts import Text
 from node.views.lobby import JoinRequestView
 from node.views.table import TableView
 from node.watched import Watched
@@ -264,6 +265,8 @@ class Player:
                 return Press("resume", "Resume", app.ResumeGame(game.id))
         if friends := self._friends("table") or self._friends("lobby"):
             friend = self._rng.choice(friends)
+            if screen.error == Text("link_to_left_table") and friend.runtime is not None:
+                party.ending.append(party.tables.of(friend.runtime))  # As the error suggests.
             return self._join("join", friend.name, app.JoinTable(name, party.links[friend.index]))
         hosts = (each.name for each in party.computers if each.name not in party.outcasts)
         wants_game = group is None or "play-again" in self._scenario.workload.buttons

@@ -526,7 +526,13 @@ class NodeObserver:
         }
         applicant = proposed.get(join) or verified_applicant(join, self._table.table.chain_id)
         decisions = hosts.decisions[self._host]
-        if isinstance(applicant, str) or applicant.identity not in hosts.numbers:
+        if isinstance(applicant, str):
+            decisions.fail("votes to admit a stranger")
+        if applicant.identity not in hosts.numbers:
+            # A node that is behind may think that the name of an impostor with the code is free.
+            free_names = set(hosts.names) - {member.nickname for member in membership.members}
+            if hosts.params.join_rule == JoinRule.CODE and applicant.nickname in free_names:
+                return  # `crash_gate` checks that the table refuses it.
             decisions.fail("votes to admit a stranger")
         walks_in = applicant.guest and (join in proposed or hosts.params.join_rule == JoinRule.CODE)
         decisions.check_admission(applicant.nickname, needs_click=not walks_in)
