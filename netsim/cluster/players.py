@@ -283,14 +283,16 @@ class PacedPlayer(BetsOnlyPlayer):
     def bet(self, replica: Replica) -> Sequence[AnyOperation]:
         """Return the player's next bet operation.
 
-        Before a come-out roll, that is a pass line bet if the player has none. Otherwise it is the
-        result of `next_operations`.
+        Before a come-out roll, that is a pass line bet if the player has none: 10 chips, or the
+        nearest stake that the table allows. Otherwise it is the result of `next_operations`.
         """
         session = replica.final.game.sessions[0] if self.is_seated(replica) else None
         if session is not None and not _point_of(session):
             seat = self._seat_in(session)
             if seat is not None and (_PASS, 0) not in seat.bets:
-                return (PlaceBet(0, _PASS, 0, 10),)
+                game = replica.final.game
+                limits = reference_in_hand(game.params, game.clock.hand(game.params)).limits(_PASS)
+                return (PlaceBet(0, _PASS, 0, min(max(10, limits.minimum), limits.maximum)),)
         return self.next_operations(replica)
 
     def roll(self, replica: Replica) -> Sequence[AnyOperation]:
