@@ -151,7 +151,8 @@ class Game:
         if fork.summary.chain_id == held.summary.chain_id:  # A quorum has stayed.
             return voters if has_ended else voters.difference(rival.summary.founders)
         if not has_ended:  # As in `Meeting.lead`, which may have led its last players elsewhere.
-            return voters.intersection(held.summary.founders)
+            is_abandoned = _has_come_over(held, rival)
+            return set() if is_abandoned else voters.intersection(held.summary.founders)
         first = held
         for table in reversed(lineage[lineage.index(fork.summary.chain_id) + 1 : -1]):
             if (earlier := self._tables.get(table)) and _takes_over(first, earlier):
@@ -248,6 +249,13 @@ def _needed_signers(held: HeldResult) -> set[bytes]:
     """Return the founders of a table without whose votes it cannot have reached `held`."""
     voters = held.summary.validators
     return set() if faults_tolerated(len(voters)) else {*voters} & {*held.summary.founders}
+
+
+def _has_come_over(held: HeldResult, rival: HeldResult) -> bool:
+    """Return True if this node has seen all validators of `held` join `rival` afterwards."""
+    joined = {*rival.summary.validators}.difference(rival.summary.founders)
+    is_later = rival.summary.time_ms > held.summary.time_ms
+    return rival.source == Source.OWN and is_later and joined.issuperset(held.summary.validators)
 
 
 def _lineage(held: HeldResult) -> list[bytes]:

@@ -306,3 +306,25 @@ def test_player_is_asked_about_a_table_that_played_on_unless_all_have_come_over(
     attend(store, FOUR, replace(alone, summary=replace(alone.summary, validators=keys)))
     receive(store, table("ABCD", blocks=50))
     assert states(store) == {"A": "played", "ABCD": state}
+
+
+def at(result: Result, time_ms: int, validators: str) -> Result:
+    keys = tuple(map(key_of, validators))
+    return replace(result, summary=replace(result.summary, time_ms=time_ms, validators=keys))
+
+
+@pytest.mark.parametrize("is_confirmed", [False, True])
+@pytest.mark.parametrize(
+    ("validators", "time_ms", "is_abandoned"),
+    [("AC", 3, True), ("AC", 1, False), ("A", 3, False), ("AD", 3, False)],
+)
+def test_longer_branch_has_no_claim_once_its_players_have_come_over(
+    store: ResultStore, validators: str, time_ms: int, *, is_abandoned: bool, is_confirmed: bool
+) -> None:
+    attend(store, FOUR, table("A", FOUR, blocks=5))
+    receive(store, at(table("C", FOUR, blocks=20), 2, "C"))
+    if is_confirmed:
+        decide_best(store, "C", counts=True)
+    attend(store, at(table("A", FOUR), time_ms, validators))
+    unchanged = "confirmed" if is_confirmed else "waiting"
+    assert states(store)["C"] == ("replaced" if is_abandoned else unchanged)
