@@ -28,20 +28,23 @@ fault = [
 ]
 workload = {think = "3s", buttons = ["play-again", "continue", "offer"], whims = %s}
 """
-DECISION_SCENARIOS = {
-    "host-removes": _ONE_HOST % (2, ["remove"]),
-    "host-resets": _ONE_HOST % (2, ["reset-link", "lock"]),
-    "host-approves": _ONE_HOST % (1, ["decline"]),
-    "host-leaves": _ONE_HOST % (2, ["stop-serving", "quit"]),
-    "missed-game": """
+_TWO_APART = """
 tier = "node"
 duration = "50s"
 nodes.count = 2
 liveness.restart = true
 workload = {think = "3s", buttons = ["play-again", "continue", "offer"], whims = ["reject-result"]}
 table.rules = ["betting_min_ms=1000"]
-fault = [{kind = "partition", at = "1s", for = "60s"}]
-""",
+fault = [%s]
+"""
+DECISION_SCENARIOS = {
+    "host-removes": _ONE_HOST % (2, ["remove"]),
+    "host-resets": _ONE_HOST % (2, ["reset-link", "lock"]),
+    "host-approves": _ONE_HOST % (1, ["decline"]),
+    "host-leaves": _ONE_HOST % (2, ["stop-serving", "quit"]),
+    "missed-game": _TWO_APART
+    % '{kind = "crash", nodes = [1], at = "5s", for = "60s"}, {kind = "end-game", at = "35s"}',
+    "reunion": _TWO_APART % '{kind = "partition", at = "1s", for = "60s"}',
 }
 """Each is a corner of `party-swarm`, in which its bugs show within seconds."""
 

@@ -216,6 +216,12 @@ def _end_not_offered(patcher: Patcher) -> None:
     patcher.patch(Meeting, "is_offered", unless_ended)
 
 
+@bug("abandoned-branch-asks", rule="standings", scenario="reunion", seeds=5)
+def _abandoned_branch_asks(patcher: Patcher) -> None:
+    """A branch keeps its claim although all its players have come over."""
+    patcher.patch(branches, "_has_come_over", lambda _held, _rival: False)
+
+
 @bug("lone-branch-counts", rule="decision", scenario="two-ends", seeds=1)
 def _lone_branch_counts(patcher: Patcher) -> None:
     """A lone computer's branch replaces the majority's result."""

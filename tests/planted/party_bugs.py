@@ -170,7 +170,7 @@ def _phone_stack_not_kept(patcher: Patcher) -> None:
     patcher.patch(Venue, "expected_stack", buy_in)
 
 
-@bug("win-given-early", rule="standings", scenario="missed-game", seeds=3)
+@bug("win-given-early", rule="standings", scenario="reunion", seeds=3)
 def _win_given_early(patcher: Patcher) -> None:
     """The leader of a casino game has a win while it still runs."""
     winners = standings.winners
