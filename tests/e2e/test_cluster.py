@@ -199,6 +199,7 @@ def test_decisions_at_one_node_take_effect_at_all_also_at_one_that_was_down(
     (new,) = {cluster.nodes[number].next_secret() for number in (1, 2, 3)}
     cluster.start(0)
     wait_for_votes(cluster, *ALL)
+    wait_until(lambda: accepts(cluster, 0, new))  # Decisions follow the proof of the secret.
     for number in ALL:
         assert (accepts(cluster, number, old), accepts(cluster, number, new)) == (False, True)
     for view in views(cluster, *ALL):

@@ -148,7 +148,8 @@ def test_phone_gets_its_result_through_a_proxy_with_a_password(
         remote.locator("button.offer-card").first.wait_for()
         play_to_the_end(remote)
         wait_until(lambda: any(remote.evaluate(CHECKS_JS)))
-        expect(remote.locator(".podium")).to_contain_text("Gus")
+        # There is no podium if the dice let Gus break even.
+        expect(remote.locator("#results li").first).to_contain_text("Gus")
         remote.get_by_role("button", name="Ledger and charts").click()
         with remote.expect_download() as download:
             remote.get_by_role("button", name="Download CSV").click()
