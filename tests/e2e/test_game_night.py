@@ -64,7 +64,7 @@ def bet(player: Player, name: str) -> None:
     player.page.locator(f'[data-bet="{name}"].has-chips:visible').wait_for()
 
 
-def play_one_roll(players: Sequence[Player]) -> None:
+def play_one_roll(players: Sequence[Player], reason: str = "Everyone is ready") -> None:
     """Everyone presses the gold button for the first roll of a game. All have a Pass bet."""
 
     def shooters() -> list[Player]:
@@ -79,7 +79,7 @@ def play_one_roll(players: Sequence[Player]) -> None:
     for player in players:
         if player is not shooter:
             player.press("Done betting")
-    shooter.press("Roll the dice.*Everyone is ready")
+    shooter.press(f"Roll the dice.*{reason}")
     for player in players:
         player.page.locator("#history button").first.wait_for()
 
@@ -189,18 +189,21 @@ def test_table_with_two_restored_computers_says_why_and_continues_with_those_who
     for player in (anna, ben, carla):
         room.apps[player.name].wait_for_view(lambda view: view.get("chain", old_chain) != old_chain)
         bet(player, "pass")
-    play_one_roll([anna, ben, carla])
+    # The game keeps its clock, so the time to bet may have run out during the stall.
+    play_one_roll([anna, ben, carla], "Everyone (is ready|has had time to bet)")
     assert chain_of(room.apps["Dev"]) == old_chain
     assert room.errors == []
 
 
 @pytest.mark.long
-def test_last_computer_says_why_the_game_is_over_and_can_continue(room: Room) -> None:
+def test_leave_at_two_computers_is_an_absence_and_the_other_can_continue(room: Room) -> None:
     anna, _ben = start_game(room, "Anna", "Ben")
+    old_chain = chain_of(room.apps["Anna"])
     assert not room.apps["Ben"].call("leave", {}).get("error")
-    anna.sees("too few voting players are left")
-    assert "too few voting players are left to keep it fair: type" in status_why(room.apps["Anna"])
+    anna.button("Continue without Ben").wait_for()
+    assert "Anna would be the house" in status_why(room.apps["Anna"])
     room.apps["Ben"].wait_for_stage("home")
-    anna.press("Keep stacks and continue")
+    anna.press("Continue without Ben")
+    room.apps["Anna"].wait_for_view(lambda view: view.get("chain", old_chain) != old_chain)
     bet(anna, "field")
     assert room.errors == []

@@ -166,7 +166,7 @@ def test_continued_game_keeps_each_color_and_names_the_winner_of_both_tables(
     carla.press("Continue without Ben")
     for app in apps.values():
         app.wait_for_view(lambda view: view["chain"] != first["chain"])
-    roll_once({app: {} for app in apps.values()})  # Both have the same net at this table.
+    roll_once({app: {"field": 5} for app in apps.values()})  # Both win or lose the same.
     for player, app in apps.items():
         expect_colors(player.page.locator("#players"), "ABC")
         app.call("operations", {"op": "end_game"})

@@ -220,9 +220,8 @@ def test_first_game_of_the_readme_is_a_practice_table_that_can_be_left(
 ) -> None:
     home.get_by_label("Your name").fill("Anna")
     press(home, "Practice with bots")
-    expect(home.locator("#bar .table strong")).to_have_text("Practice", timeout=TIMEOUT_MS)
-    home.locator("#bet-field").click()
-    home.locator("#bet-field .my-chip").wait_for()
+    expect(home.get_by_role("banner")).to_contain_text("Hand 1 of 5", timeout=TIMEOUT_MS)
+    home.get_by_role("button", name="One roll").click()
     play_one_roll(app.link, home)
     home.locator("#open-players").click()
     press(home, "Leave")
