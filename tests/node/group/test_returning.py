@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from node.app.hosting import host_unattended
-from node.control.requests import NextGame, StartGame
+from node.control.requests import NextGame, RemovePlayer, StartGame
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, Sit
 from node.game.params import JoinRule, encode_params
@@ -25,6 +25,7 @@ from node.results.report import ID_CHARS
 from node.results.summary import Match, Status
 from node.storage.keystore import Keys
 from node.storage.table_file import load_table
+from node.storage.watermark import WATERMARK_FILE
 from node.views.table import TableView
 from tests.node.group.groups import (
     PARAMS,
@@ -655,3 +656,20 @@ async def test_table_that_was_left_stays_closed_after_its_computer_has_been_a_se
         await ben.view()
         anna.join(await ben.link())
         assert (await anna.view()).chain == moved
+
+
+async def test_remover_who_may_have_lost_bets_is_asked_before_the_game_moves(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann, mal = await group.table("Ann", "Mal")
+        await ann.go_home()
+        (ann.data_dir.require_current().root / WATERMARK_FILE).unlink()  # As in a backup.
+        resume(ann)
+        await together(ann, mal)
+        place = table_of(ann).place
+        await ann.control.call(RemovePlayer("Mal"))
+        await until(lambda: not place._continues_when_suspended)
+        assert place._lobby.click is None
+        assert (await ann.view(lambda view: view.next_game.is_possible)).next_game.may_lose_bets
+        await play_on(ann)
