@@ -71,7 +71,8 @@ HEARTBEAT_SECONDS = 2
 """The longest time between two updates, and the silence after which a socket gets a heartbeat."""
 DOCUMENTS_KEPT = 64
 """A viewer that is more table parts behind gets the whole document, so it keeps none alive."""
-LAYOUTS_KEPT = 512
+LAYOUTS_KEPT = 128
+"""No client is charged for these, and one with every bet takes about 100 kB."""
 BET_BYTES = 640
 """The memory that each of a seat's bets adds to its layout."""
 REFRESHES_PER_SECOND = 20
