@@ -156,6 +156,8 @@ async def start(host: Player, *others: Player) -> None:
     lobby = await host.lobby(lambda lobby: len(lobby.agreement.computers) == count)
     await host.control.call(StartGame(lobby.agreement.shown))
     await together(host, *others)
+    for player in host, *others:  # Before the links were up, the table looked stopped.
+        await player.view(lambda view: not view.next_game.is_possible)
 
 
 async def together(*players: Player, after: str = "") -> TableView:
