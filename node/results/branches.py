@@ -252,7 +252,11 @@ def _needed_signers(held: HeldResult) -> set[bytes]:
 
 
 def _has_come_over(held: HeldResult, rival: HeldResult) -> bool:
-    """Return True if this node has seen all validators of `held` join `rival` afterwards."""
+    """Return True if all validators of `held` have since joined the table of `rival`.
+
+    Only this node's own result shows that, because a peer can invent members. A founder of `rival`
+    was there from the start, and may have left for `held`.
+    """
     joined = {*rival.summary.validators}.difference(rival.summary.founders)
     is_later = rival.summary.time_ms > held.summary.time_ms
     return rival.source == Source.OWN and is_later and joined.issuperset(held.summary.validators)

@@ -309,6 +309,7 @@ def test_player_is_asked_about_a_table_that_played_on_unless_all_have_come_over(
 
 
 def at(result: Result, time_ms: int, validators: str) -> Result:
+    """Return `result` with this block time, and with the computers of these letters as voters."""
     keys = tuple(map(key_of, validators))
     return replace(result, summary=replace(result.summary, time_ms=time_ms, validators=keys))
 
@@ -328,3 +329,15 @@ def test_longer_branch_has_no_claim_once_its_players_have_come_over(
     attend(store, at(table("A", FOUR), time_ms, validators))
     unchanged = "confirmed" if is_confirmed else "waiting"
     assert states(store)["C"] == ("replaced" if is_abandoned else unchanged)
+
+
+def test_branch_keeps_its_claim_if_its_player_has_founded_both_tables(store: ResultStore) -> None:
+    attend(store, FOUR, at(table("AC", FOUR), 3, "AC"))
+    receive(store, at(table("CD", FOUR, blocks=20), 2, "C"))
+    assert states(store)["CD"] == "waiting"
+
+
+def test_peer_cannot_claim_that_the_players_of_a_branch_have_come_over(store: ResultStore) -> None:
+    attend(store, FOUR, at(AB, 2, "AB"))
+    receive(store, at(table("C", FOUR), 3, "ABC"))
+    assert states(store) == {"AB": "played", "C": "replaced"}
