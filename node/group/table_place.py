@@ -738,8 +738,8 @@ class TablePlace(Place):
         if self._continues_when_suspended and self.removals.is_suspended and self._has_heard_all:
             self._continues_when_suspended = False
             # The player has not seen this screen, and the removed one may have let anyone in.
-            is_risky = self._describe(situation).may_lose_bets
-            if not (self.agreement.notes or self._move.is_roll_held or is_risky):
+            warns_of_lost_bets = self._describe(situation).may_lose_bets
+            if not (self.agreement.notes or self._move.is_roll_held or warns_of_lost_bets):
                 screen = replace(self._screen(), phones=())
                 self._press(screen, self._same_terms, is_proposal=True)
                 return  # `agreement` lacks this click until the next step.
