@@ -116,7 +116,7 @@ class WebSocket(Channel):
         )
         self._input = StreamReader()
         self._input_bytes = self._fragments = 0  # Since the start of the unfinished message.
-        self._text, self._unsent = bytearray(), bytearray()
+        self._text, self._unsent = bytearray(), list[bytes]()
         self._drained = trio.Event()
         self._received_at = trio.current_time()
         self._close_code = CloseCode.POLICY_VIOLATION
@@ -140,7 +140,8 @@ class WebSocket(Channel):
     def _buffered_bytes(self) -> int:
         input_bytes = max(0, self._input_bytes - READ_BYTES)  # `own_bytes` covers one read.
         inflater_bytes = INFLATER_BYTES if self._fragments else 0
-        return 2 * (input_bytes + len(self._text) + len(self._unsent)) + inflater_bytes
+        unsent_bytes = sum(map(len, self._unsent))
+        return 2 * (input_bytes + len(self._text) + unsent_bytes) + inflater_bytes
 
     @property
     @override
@@ -186,14 +187,15 @@ class WebSocket(Channel):
                 return
             self._drained = trio.Event()
             self._nursery.start_soon(self._flush)
-        self._unsent += data
+        self._unsent.append(data)
         self._hold_buffers()
 
     async def _flush(self) -> None:
-        while data := bytes(self._unsent):
+        while data := b"".join(self._unsent):
+            self._unsent = [data]  # A client that stalls would otherwise hold two copies.
             with trio.fail_after(WRITE_TIMEOUT_SECONDS):
                 await self._stream.send_all(data)
-            del self._unsent[: len(data)]
+            del self._unsent[0]
         self._hold_buffers()
         self._drained.set()
         self.on_drained()

@@ -238,12 +238,6 @@ def _roll_document(roll: RollView) -> Json:
     return document
 
 
-@lru_cache(maxsize=8 * RAIL_PLAYERS)
-def _player_document(player: PlayerView) -> Json:
-    document: Json = msgspec.to_builtins(player)
-    return document
-
-
 @lru_cache(maxsize=16)
 def _areas_document(areas: tuple[BettingArea, ...]) -> Json:
     return {str(position): msgspec.to_builtins(area) for position, area in enumerate(areas)}
@@ -317,15 +311,13 @@ class TablePart:
         self._patches: dict[int, Piece | None] = {}
         shown = set(self.ranking.shown)
         sessions = [replace(s, seated=tuple(sorted(shown & {*s.seated}))) for s in view.sessions]
-        shared = {"players": None, "recent_rolls": None, "sessions": sessions}
-        keyed = {"view": asdict(view) | self.listing(self.ranking.shown) | shared}
+        shared = dict.fromkeys((*BY_SLOT, "recent_rolls")) | {"sessions": sessions}
+        keyed = {"view": asdict(view) | shared}
         self.document = _Document(
             msgspec.to_builtins(asdict(state) | keyed | {"betting_areas": ()})
         )
         self.document["betting_areas"] = _areas_document(state.betting_areas)
-        self.document["view"]["players"] = {
-            str(slot): _player_document(view.players[slot]) for slot in self.ranking.shown
-        }
+        self.document["view"] |= self.listing(self.ranking.shown)
         self.document["view"]["recent_rolls"] = {
             number: _roll_document(self._shared_roll(roll)) for number, roll in self._rolls.items()
         }
@@ -341,9 +333,13 @@ class TablePart:
         return replace(roll, payouts=tuple(payouts))
 
     def listing(self, slots: Sequence[int]) -> Json:
-        """Return the view's lists by slot, with the entries for `slots` only."""
+        """Return the view's lists by slot, with the entries for `slots` only.
+
+        The players' bets stay records, because each document and seat would otherwise keep a copy.
+        """
         view = self.state.view
-        return {name: {str(slot): getattr(view, name)[slot] for slot in slots} for name in BY_SLOT}
+        lists = {name: {str(slot): getattr(view, name)[slot] for slot in slots} for name in BY_SLOT}
+        return lists | {"players": {str(slot): asdict(view.players[slot]) for slot in slots}}
 
     @cached_property
     def _successors(self) -> dict[int, tuple[int]]:
@@ -359,7 +355,7 @@ class TablePart:
         board = view.board or rules.opening_board()
         own: Json = {"me": slot, "seq": view.own.seq}
         if self.ranking.is_crowd or slot not in self.ranking.shown:
-            own |= msgspec.to_builtins(self.listing((slot, *self._successors.get(slot, ()))))
+            own |= self.listing((slot, *self._successors.get(slot, ())))
             # The payouts stay records, because each viewer would otherwise keep its own copy.
             own["recent_rolls"] = {
                 number: {"payouts": payouts}
