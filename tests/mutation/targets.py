@@ -142,6 +142,8 @@ AREAS = {
         },
         (
             "tests/node/results/test_evidence.py",
+            "tests/node/results/test_branches.py",
+            "tests/node/group/test_branch_rules.py",
             "tests/node/results/test_result_store.py",
             "tests/node/results/test_score.py",
             "tests/node/results/test_result_exchange.py",
@@ -197,6 +199,10 @@ AREAS = {
             "tests/node/group/test_seats_at_nodes.py",
             "tests/node/group/test_roster.py",
             "tests/node/group/test_peers.py",
+            "tests/node/group/test_cluster.py",
+            "tests/node/group/test_unattended.py",
+            "tests/node/group/test_auto_start.py",
+            "tests/node/group/test_ways_to_continue.py",
             "tests/node/group/test_places.py",
             "tests/node/group/test_applicants.py",
             "tests/node/group/test_guest_admission.py",
@@ -239,6 +245,7 @@ AREAS = {
         },
         (
             "tests/node/group/test_lobby.py",
+            "tests/node/group/test_lobby_of_a_move.py",
             "tests/node/replica/test_genesis.py",
             "tests/node/group/test_places.py",
             "tests/node/group/test_lobby_joining.py",
@@ -441,6 +448,12 @@ REASONS: Mapping[str, str] = {
         "node/group/desk.py Desk._declined_text: "
         "self._declined or any((peer.declined for peer in venue.members.values()))"
     ): ("an optimization: if nobody has declined, enough validators are left to approve"),
+    "node/group/desk.py Desk.receive: self._declined": (
+        "an optimization: an empty set has nothing to discard"
+    ),
+    "node/results/branches.py Game.takes_more_than_bets: me": (
+        "without an identity, no result has such a player"
+    ),
     "node/group/desk.py Desk._make_room: victim": "a full pool has a first request",
     "node/group/reception.py Reception.asks_for_hall: venue is not None": (
         "only a hosted lobby and a table ask, and both have a venue"

@@ -23,6 +23,8 @@ from node.storage.app_settings import load_app_settings
 from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.views.lobby import PhoneStart
+from node.web.guests.requests import TapStart
+from node.web.guests.server import Guest
 from node.web.state.patches import Json
 from tests.node.web.guest_host import GuestHost, Socket, hosting_lobby
 
@@ -207,4 +209,27 @@ async def test_phones_start_nothing_beyond_a_party_on_the_wifi(tmp_path: Path, c
             lobby.group.set_public_url("https://example.org")
         lobby.step()
         assert shown(host) is None
-        assert "error" in await tap(phone, "A", before)
+        refusal = "needs_link" if change == "public address" else "refused"
+        assert (await tap(phone, "A", before))["code"] == refusal
+
+
+async def test_tap_is_refused_once_the_table_is_founded_or_the_lobby_has_closed(
+    tmp_path: Path,
+) -> None:
+    async with hosting_lobby(tmp_path) as host, host.socket(KEYS["A"]) as phone:
+        lobby = await table_lobby(host)
+        await arrive(host, phone, "A")
+        start, (session,) = shown(host), host.server.live.admitted
+        assert start is not None
+        proof = key("A") + KEYS["A"].sign_link(tap_digest(start.id))
+        request, guest = TapStart(id=1, start=start.id, proof=proof), session._visitor
+        assert isinstance(guest, Guest)
+        await request.handle(guest)
+        lobby.step()
+        lobby.step()
+        assert lobby.next_table is not None
+        with pytest.raises(OperatorError, match="changed"):
+            await request.handle(guest)
+        await host.node.stage.wait_for(lambda _: host.node.current_place is None)
+        with pytest.raises(OperatorError, match="changed"):
+            await request.handle(guest)

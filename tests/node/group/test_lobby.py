@@ -140,7 +140,23 @@ def test_only_the_host_publishes_a_draft_and_only_once_all_want_the_same_terms()
         ann.cluster.step(node)
     assert consent_of(ann).draft
     assert consent_of(bob).accept
-    assert consent_of(bob).draft == ()
+    assert (consent_of(bob).draft, bob.lobby.has_signed_move) == ((), False)
+
+
+@pytest.mark.parametrize("is_approved", [False, True])
+def test_new_game_waits_for_a_computer_that_arrives_late_only_if_it_is_approved(
+    *, is_approved: bool
+) -> None:
+    ann, bob, cy = seated("Ann", "Bob", "Cy")
+    ann.cluster.partition([cy])
+    settle(ann, bob)
+    press(bob)
+    press(ann)
+    assert consent_of(ann).draft
+    present = Screen(computers=(ann.own, bob.own, cy.own))
+    roster = ann.roster if is_approved else ann.roster.forget([key_id(cy.identity)])
+    ann.lobby.step(situation_of(ann, present=present, roster=roster), 0)
+    assert bool(consent_of(ann).draft) != is_approved
 
 
 def test_host_is_not_named_before_it_has_had_time_to_draft() -> None:

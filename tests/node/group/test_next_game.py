@@ -192,6 +192,8 @@ async def test_player_does_not_found_a_table_alone_while_a_new_link_has_brought_
             place = await node.place()
             assert (await Control(node).call(NextGame())).has_agreed
             assert place.next_table is None
+            assert node.table is not None
+            assert not node.table.place._is_moving
 
 
 async def test_view_shows_the_seating_at_the_next_game(tmp_path: Path) -> None:

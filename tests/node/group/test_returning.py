@@ -121,6 +121,38 @@ async def rob_carla(*thieves: Player) -> None:
             await thief.control.submit((SetVote(1),))
 
 
+async def test_click_on_an_offer_leads_to_no_other_table(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        anna, _, carla = await without_carla(group)
+        resume(carla)
+        await carla.view(lambda view: view.offer)
+        other_tables = table_of(carla).place._other_tables
+        other_tables.accept(other_tables.offers()[0].id)
+        other_tables.prepare(table_of(anna).runtime.table, None)
+        with pytest.raises(OperatorError, match="changed"):
+            other_tables.prepare(table_of(carla).runtime.table, None)
+
+
+async def test_peer_completes_a_quorum_only_with_enough_others_at_a_running_table(
+    tmp_path: Path,
+) -> None:
+    def completes_quorum() -> bool:
+        place = table_of(anna).place
+        peer, _ = place.group.peers.heard()[ben.keys.identity.public_key]
+        return place._other_tables._completes_quorum(peer)
+
+    async with party(tmp_path) as group:
+        anna, ben, carla = await group.table("Anna", "Ben", "Carla")
+        await carla.go_home()
+        await anna.view(lambda view: view.next_game.computers == ("Anna", "Ben"))
+        assert not completes_quorum()
+        resume(carla)
+        await together(anna, ben, carla)
+        assert completes_quorum()
+        await end_game(anna, ben, carla)
+        assert not completes_quorum()
+
+
 async def test_invite_after_two_moves_asks_first_and_names_all_who_made_dice(
     tmp_path: Path,
 ) -> None:

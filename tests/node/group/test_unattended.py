@@ -9,26 +9,39 @@ from typing import Any
 import pytest
 import trio
 
+from node.errors import OperatorError
 from node.game.operations import SetPaused
 from node.game.params import GameParams, encode_params
+from node.group.addresses import Addresses
 from node.group.auto_start import tap_digest
-from node.group.presence import Terms
+from node.group.desk import Desk, Held
+from node.group.presence import ClusterStatus, Computer, Presence, Terms
+from node.group.roster import Entry
+from node.group.seating import lobby_status
 from node.group.unattended import EMPTY_MS, IDLE_MS, Abandonment, Unattended
-from node.lifecycle.node import NodeOptions
-from node.network.invite import parse_invite
+from node.lifecycle.node import Hosting, NodeOptions
+from node.network.invite import Invite, parse_invite
+from node.network.public_url import PublicOptions
+from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import EndGame
 from node.results.archive import archive_old_games
 from node.results.result_store import ResultStore
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
+from node.storage.table_file import member_of
+from node.texts import Text
 from node.views.lobby import PhoneStart
+from tests.harness.ports import free_ports
+from tests.node.group.desks import CODE, Clerk, Table, signed
 from tests.node.group.groups import party
 from tests.node.nodes import until
+from tests.node.tables import HOST
 from tests.node.web.guest_host import GuestHost, Socket, hosting_lobby
 
 ANN, BEN, CLEO = (Keys(bytes([number]) * 32) for number in range(3))
 TERMS = Terms("Saturday", encode_params(GameParams(buy_in=777)), 0)
 BETTING_MS = 30_000
+SECRET, PUBLIC = b"s" * 32, PublicOptions("https://craps.example.org")
 
 
 @pytest.mark.parametrize(
@@ -53,9 +66,30 @@ def test_game_is_abandoned_without_players_or_without_rolls_unless_its_owner_has
     assert next(filter(is_abandoned, range(0, 3_600_000, 1_000)), None) == ends_ms
 
 
+@pytest.fixture
+def clerk() -> Clerk:
+    """The desk of a server."""
+    (clerk,) = Table("Server", params=CODE).clerks
+    clerk.desk = Desk(addresses=Addresses(limit=0), is_unattended=True)
+    return clerk
+
+
+def test_enrolled_computer_is_seated_without_a_click(clerk: Clerk) -> None:
+    assert (clerk.ask("Second"), clerk.table.settle()) == ("", ["Second"])
+
+
+def test_lobby_refuses_a_namesake_and_holds_a_phone_beyond_the_party(clerk: Clerk) -> None:
+    clerk.changes = {"seats": 4}
+    assert {clerk.ask(f"p{number}", 1) for number in range(PARTY_GUESTS_MAX)} == {""}
+    assert clerk.receive(signed("p0#2", 1)) == Text("join_name_reserved", {"name": "p0"})
+    assert clerk.receive(signed("late", 1)) == Held(Text("held_until_next_game"))
+
+
 @asynccontextmanager
-async def server(root: Path, games_kept: int = 50, **options: Any) -> AsyncIterator[GuestHost]:
-    unattended = Unattended(terms=TERMS, games_kept=games_kept)
+async def server(
+    root: Path, games_kept: int = 50, cluster_secret: bytes = b"", **options: Any
+) -> AsyncIterator[GuestHost]:
+    unattended = Unattended(terms=TERMS, games_kept=games_kept, cluster_secret=cluster_secret)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("node.group.auto_start.COUNTDOWN_MS", 0)
         patch.setattr("node.web.guests.attendance.SILENT_SECONDS", 3_600)  # Nobody reads pings.
@@ -94,6 +128,51 @@ async def next_game(host: GuestHost) -> None:
     proof = CLEO.identity.public_key + CLEO.sign_link(tap_digest(start.id))
     assert (await host.call("start", start=start.id, proof=proof))["seconds"] == 0
     await host.node.stage.wait_for(lambda _: host.node.table not in {None, old})
+
+
+async def test_status_says_what_the_lobby_waits_for(tmp_path: Path) -> None:
+    async with server(tmp_path) as host:
+        stage = host.node.stage.value
+        assert isinstance(stage, Hosting)
+        assert lobby_status(stage.lobby).endswith("it starts once a phone has joined")
+
+
+@pytest.mark.slow
+async def test_server_does_not_keep_dialing_its_own_invite(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        player = await group.player("Server", options=NodeOptions(unattended=Unattended()))
+        address = f"{HOST}:{free_ports(1)[0]}"
+        invite = Invite(bytes(16), player.keys.identity.public_key, bytes(16), (address,))
+        player.node.join(player.config, invite)
+        assert "names you as the host" in await player.error()
+
+
+async def test_cluster_listens_only_to_computers_that_prove_its_secret_and_are_not_removed(
+    tmp_path: Path,
+) -> None:
+    async with server(tmp_path, cluster_secret=SECRET, public=PUBLIC) as host:
+        await host.start_game()
+        place, other = host.table.place, Computer(member_of(BEN, "Second"))
+        group, entries = place.group, [Entry.of(other.member)]
+        assert group.cluster is not None
+        group.set_roster(group.roster.approve(entries))
+        enrolled = Presence(other, cluster=(ClusterStatus(group.cluster.proof(other.identity)),))
+        assert [*map(place._listens_to, (enrolled, Presence(other)))] == [True, False]
+        group.set_roster(group.roster.remove(entries))
+        assert [*map(group.enrolls, (enrolled, None))] == [False, False]
+
+
+async def test_node_of_a_cluster_keeps_the_common_address_and_decides_only_on_addresses(
+    tmp_path: Path,
+) -> None:
+    async with server(tmp_path, cluster_secret=SECRET, public=PUBLIC) as host:
+        place = await host.node.place()
+        with pytest.raises(OperatorError, match="all nodes of a cluster have one address"):
+            place.group.set_public_url("https://other.example.org")
+        with pytest.raises(OperatorError, match="no phone has joined from 'Ann'"):
+            place.decide_address("Ann", "blocked")
+        place.decide_address("192.0.2.7", "blocked")  # Its phones may be at another node.
+        assert place.group.desk.addresses.state_of("192.0.2.7") == "blocked"
 
 
 @pytest.mark.slow

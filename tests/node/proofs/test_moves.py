@@ -1,5 +1,6 @@
 """Proofs and audits of a game that has moved to other tables (PROTOCOL 9.4, 15.6)."""
 
+import dataclasses
 import json
 import shutil
 from collections.abc import Callable
@@ -9,15 +10,21 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, encode
 from consensus.protocol.effects import BlockLogged
 from consensus.protocol.messages import VoteKind
 from node.cli.main import run_command
+from node.errors import OperatorError
+from node.proofs.replay import RefutedError
 from node.proofs.verifier import MAGIC, Bundle
+from node.replica.genesis import start_hash
 from node.replica.membership import EPOCH_MS_MIN, SetVote
-from node.replica.state import ChainState
+from node.replica.state import ChainState, encode_snapshot
+from node.results.evidence import ResultEvidence, read_evidence
 from node.storage.config import DataDir
-from tests.node.moving_game import ANNA, BEN, CARLA, FIELD, MovingGame
+from node.storage.table_file import START_FILE, load_table, save_table, sign_accept
+from tests.node.moving_game import ANNA, BEN, CARLA, FIELD, KEYS, MovingGame
 from tests.node.proof_fixtures import assert_refuted
 
 pytestmark = pytest.mark.simulation
@@ -207,3 +214,38 @@ def test_start_that_does_not_follow_from_its_checkpoint_is_refuted(cli: Commands
     forged.settled.game.evict(ANNA)
     first.move(BEN, CARLA, checkpoint=forged).write(cli.root)
     assert "does not start with the game of its checkpoint" in cli.run("verify", code=1)
+
+
+def test_move_has_no_bet_to_prove(cli: Commands) -> None:
+    second = MovingGame().move(BEN)
+    second.write(cli.root)
+    bet, file = f"{second.table.descriptor.start_height}.0", cli.root.parent / "proof"
+    assert "is a move" in cli.run("prove", "--bet", bet, "--out", file, code=2)
+
+
+def test_start_file_of_another_table_is_named(tmp_path: Path) -> None:
+    first = MovingGame()
+    table, other = first.move(BEN).table, first.move(CARLA).table
+    save_table(tmp_path / "table", dataclasses.replace(table, start=other.start))
+    with pytest.raises(OperatorError, match=f"{START_FILE} belongs to another table"):
+        load_table(tmp_path / "table")
+
+
+@pytest.mark.parametrize("has_pending_roll", [False, True])
+def test_result_without_a_block_needs_a_start_at_its_origin_without_a_pending_roll(
+    *, has_pending_roll: bool
+) -> None:
+    first = MovingGame()
+    table = first.move(BEN).table
+    start, (origin,) = table.start, table.descriptor.origins
+    if has_pending_roll:
+        first.lose_votes(VoteKind.NOTARIZE, lambda state: state.closed)
+        first.roll()
+        state = first.replicas[BEN].final
+        start, origin = encode_snapshot(state), replace(origin, height=state.height - 1)
+    else:
+        origin = replace(origin, height=origin.height + 1)
+    descriptor = replace(table.descriptor, origins=(origin,), start=start_hash(start))
+    evidence = ResultEvidence(descriptor, (sign_accept(KEYS[BEN], descriptor),), (), (), start, ())
+    with pytest.raises(RefutedError, match="another height than its origin, or a pending roll"):
+        read_evidence(encode(evidence), verify)

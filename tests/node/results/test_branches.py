@@ -138,13 +138,17 @@ def test_question_says_if_a_result_takes_more_than_her_bets(
     assert ("more from you than the bets" in question) == is_warned
 
 
-def test_result_cannot_escape_her_limit_by_omitting_her_table(store: ResultStore) -> None:
-    attend(store, AB)
-    receive(store, CD)
-    game, held = store.game_at(key_of("CD")), store.best(key_of("CD"))
+def takes_more_than_bets(store: ResultStore, name: str) -> bool:
+    game, held = store.game_at(key_of(name)), store.best(key_of(name))
     assert game
     assert held
-    assert game.takes_more_than_bets(held)
+    return game.takes_more_than_bets(held)
+
+
+def test_result_that_omits_her_table_may_only_let_her_win(store: ResultStore) -> None:
+    attend(store, AB)
+    receive(store, CD, table("ACD", FOUR))
+    assert [takes_more_than_bets(store, name) for name in ("CD", "ACD")] == [True, False]
 
 
 def test_confirming_the_table_that_the_majority_stayed_at_can_be_undone(store: ResultStore) -> None:
@@ -197,6 +201,8 @@ BRANCHES = {
         [table("CB", THREE), ended(table("C", table("CB", THREE)), validators="CB")], "A"
     ),
     "after the end": ([ended(FOUR)], [ended(table("BCD", FOUR))], "A"),
+    "all three after the end": ([ended(THREE)], [ended(table("BAC", THREE))], "A"),
+    "no common table": ([ended(AB)], [ended(CD)], "A"),
     "later block after the end": ([ended(FOUR)], [table("ABCD", blocks=99)], "A"),
 }  # fmt: skip
 
@@ -268,6 +274,7 @@ def test_own_branch_counts_again_once_it_has_overtaken_a_confirmed_one(store: Re
     ("own", "other", "match", "counted"),
     [
         (table("ABD", FOUR), table("C", FOUR), Match.FINISHED, "ABD"),
+        (table("ABD", FOUR), table("C", FOUR), Match.NONE, "ABD"),
         (table("AB", FOUR, blocks=20), CD, Match.NONE, "AB"),
         (table("AB", FOUR, blocks=20), CD, Match.FINISHED, "CD"),  # Each half may choose.
         (table("A", FOUR, blocks=20), table("CDB", FOUR), Match.FINISHED, "CDB"),
@@ -341,3 +348,27 @@ def test_peer_cannot_claim_that_the_players_of_a_branch_have_come_over(store: Re
     attend(store, FOUR, at(AB, 2, "AB"))
     receive(store, at(table("C", FOUR), 3, "ABC"))
     assert states(store) == {"AB": "played", "C": "replaced"}
+
+
+def test_confirmed_table_counts_although_it_is_smaller_than_its_origin(store: ResultStore) -> None:
+    attend(store, FOUR)
+    receive(store, table("C", FOUR))
+    decide_best(store, "C", counts=True)
+    assert states(store) == {"C": "confirmed"}
+
+
+def test_table_that_played_on_is_not_replaced_by_one_from_its_past(store: ResultStore) -> None:
+    attend(store, FOUR)
+    receive(store, table("CD", FOUR, blocks=50), table("C", CD))
+    assert states(store)["CD"] == "waiting"
+
+
+def test_older_version_neither_carries_a_loss_nor_leaves_a_table(store: ResultStore) -> None:
+    """Its tables add up, so a later one has no floor to keep, and the earlier one still counts."""
+    first = result_of("first", {"A": 0, "C": 0})
+    second = result_of("second", {"A": -500, "C": 500}, continues="first", height=2)
+    store.add(first, Source.OWN, floor=900)
+    receive(store, second)
+    assert not takes_more_than_bets(store, "second")
+    attend(store, second)
+    assert not store.has_left(key_of("first"))

@@ -24,10 +24,12 @@ from node.storage.internet import (
     InternetOptions,
     InternetSettings,
     choose_internet,
+    internet_notice,
     validate_servers,
     write_internet,
 )
 from node.storage.keystore import Keys
+from node.texts import Text
 from tests.english import english
 from tests.node.group.groups import party
 
@@ -83,6 +85,14 @@ def test_notice_names_servers_and_their_operators_but_no_password() -> None:
         assert f"(run by {operator})" in english(PUBLIC.notice)
     assert english(PRIVATE.notice).startswith("Internet play uses a.invalid and s.invalid. ")
     assert "hunter2" not in english(PRIVATE.notice)
+
+
+def test_only_a_host_without_a_site_is_told_that_remote_phones_cannot_join() -> None:
+    with_site = msgspec.structs.replace(PRIVATE, site="https://c.invalid")
+    assert internet_notice(with_site, is_host=True) == with_site.notice
+    assert internet_notice(PRIVATE, is_host=False) == PRIVATE.notice
+    expected = Text("internet_without_site", {"notice": PRIVATE.notice})
+    assert internet_notice(PRIVATE, is_host=True) == expected
 
 
 @pytest.mark.parametrize(

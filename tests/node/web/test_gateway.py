@@ -138,7 +138,9 @@ async def test_live_socket_carries_messages_in_order_until_it_ends(
         assert not host.gateway._links[guest.id].inboxes
 
 
-async def test_plain_request_keeps_no_messages(autojump_clock: MockClock) -> None:
+async def test_plain_request_keeps_no_messages_and_can_be_cancelled(
+    autojump_clock: MockClock,
+) -> None:
     async with running() as host:
         guest = await host.connect(LinkClient())
         guest.send(FrameKind.GET, b"/never", 7)
@@ -146,6 +148,9 @@ async def test_plain_request_keeps_no_messages(autojump_clock: MockClock) -> Non
         await trio.sleep(1)
         link = host.gateway._links[guest.id]
         assert ([*link.requests], link.inboxes) == ([7], {})
+        guest.send(FrameKind.CANCEL, b"", 7)
+        await trio.sleep(1)
+        assert not link.requests
 
 
 async def test_unread_messages_count_toward_the_memory_and_too_many_close_the_link(

@@ -150,6 +150,13 @@ async def test_socket_is_admitted_again_until_it_has_a_seat_and_for_each_join(
         assert session._visitor is not visitor
 
 
+async def test_action_for_another_table_is_sent_elsewhere(host: GuestHost) -> None:
+    await host.join(GUS, "Gus")
+    async with host.socket(GUS) as socket:
+        await socket.live.send(action(host, 1) | {"chain": "00" * 32})
+        assert (await socket.next("reply", "error")).get("code") == "unavailable"
+
+
 async def test_later_hello_restarts_the_document_for_its_key(host: GuestHost) -> None:
     await host.join(GUS, "Gus")
     async with host.socket() as socket:
