@@ -14,6 +14,7 @@ import time
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import partial
+from math import sqrt
 from random import Random
 from statistics import median
 from typing import Any, NamedTuple
@@ -64,20 +65,23 @@ class Trial(NamedTuple):
     def is_superlinear(self, size: int, noise_seconds: float, usual_seconds: float = 0) -> bool:
         """Return True if the time grows too fast in both steps that lead to `size`.
 
-        A limit or a cache can explain one jump. A virtual machine's clock errs in both directions,
-        so the medians count.
+        A limit or a cache can explain one jump. The first step can be as short as the noise, so
+        both halves of the second are examined too. A virtual machine's clock errs in both
+        directions, so the medians count.
         """
         if (seconds := self.seconds(size)) < 2 * usual_seconds + noise_seconds:
             return False
         if seconds < STEP * self.seconds(size // STEP):
             return False
-        sizes = [size // STEP**power for power in (4, 2, 1, 0)]
+        sizes = [size // divisor for divisor in (STEP**4, STEP**2, STEP, 2, 1)]
         rounds = [[*map(self.seconds, sizes)] for _ in range(MEASUREMENTS)]
-        fixed, small, middle, whole = (median(row[i] for row in rounds) for i in range(4))
+        fixed, small, middle, half, whole = map(median, zip(*rounds, strict=True))
         return (
             whole > max(STEP * middle, fixed + noise_seconds)
             and whole - fixed > GROWTH_MAX * (middle - fixed)
             and middle - fixed > GROWTH_MAX * abs(small - fixed)
+            and whole - fixed > sqrt(GROWTH_MAX) * (half - fixed)
+            and half - fixed > sqrt(GROWTH_MAX) * (middle - fixed)
         )
 
 
