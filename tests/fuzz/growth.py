@@ -75,7 +75,7 @@ class Trial(NamedTuple):
             return False
         sizes = [size // divisor for divisor in (STEP**4, STEP**2, STEP, 2, 1)]
         rounds = [[*map(self.seconds, sizes)] for _ in range(MEASUREMENTS)]
-        fixed, small, middle, half, whole = map(median, zip(*rounds, strict=True))
+        fixed, small, middle, half, whole = (median(row[i] for row in rounds) for i in range(5))
         return (
             whole > max(STEP * middle, fixed + noise_seconds)
             and whole - fixed > GROWTH_MAX * (middle - fixed)
