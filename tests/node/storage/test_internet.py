@@ -87,7 +87,7 @@ def test_notice_names_servers_and_their_operators_but_no_password() -> None:
     assert "hunter2" not in english(PRIVATE.notice)
 
 
-def test_only_a_host_without_a_site_is_told_that_remote_phones_cannot_join() -> None:
+def test_notice_mentions_remote_phones_only_to_a_host_without_a_site() -> None:
     with_site = msgspec.structs.replace(PRIVATE, site="https://c.invalid")
     assert internet_notice(with_site, is_host=True) == with_site.notice
     assert internet_notice(PRIVATE, is_host=False) == PRIVATE.notice
