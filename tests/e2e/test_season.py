@@ -353,7 +353,7 @@ def second_night(season: Season) -> Player:
     gina = season.room.open("Gina", link, PHONE)
     gina.sees("Stacks kept")
     start_game(carla, [ben], [gina], link)
-    # No dice leave Ben even in either game. Then his computer knows Gina's stack, too.
+    # Hardly any dice leave Ben even in a game. Then his computer knows Gina's stack, too.
     confirm_earlier_tables(ben, season.room.apps["Ben-2"], 2)
     season.seat(carla, ben, gina, stacks=season.tally.stacks)
     season.roll()
@@ -382,7 +382,8 @@ def third_night(season: Season, gina: Player) -> None:
     link = create_table(anna)
     gina.page.goto(link)
     start_game(anna, [ben, carla], [gina], link)
-    confirm_earlier_tables(anna, season.room.apps["Anna"], 1)  # The others decided her last bets.
+    # The others decided her last bets. If they left her even, she has nothing to confirm.
+    confirm_earlier_tables(anna, season.room.apps["Anna"], int(season.tally.nets["Anna"] != 0))
     season.seat(anna, ben, carla, gina)
     expect(ben.page.locator("#warnings .request")).to_have_count(0)
     season.roll()

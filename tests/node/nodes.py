@@ -82,7 +82,8 @@ async def table_after(old: Table, node: Node) -> Table:
 
 
 async def submit_all(client: Control, *operations: Operation) -> None:
-    assert not any(result.receipt.code for result in await client.submit(operations))
+    receipts = [result.receipt for result in await client.submit(operations)]
+    assert not any(receipt.code for receipt in receipts), (operations, receipts)
 
 
 async def play_rolls(client: NodeAccess, rolls: int) -> TableView:

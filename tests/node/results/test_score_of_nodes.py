@@ -42,8 +42,8 @@ ANNA, BEN, GINA = "player 1", "player 2", "Gina"
 GINA_KEYS = Keys(b"g" * 32)
 RULES = SicboParams(totals=(1,) * 7, number_pays=(3, 7, 11), allow_unsound=1)
 PARAMS = GameParams(buy_in=1_000, betting_min_ms=0, rules=encode_choice(SICBO, RULES), rebuys_max=1)
-LOSING_BET = PlaceBet(0, SicboBet.TOTAL, 4, 1_000)
-"""It loses on 71 of 72 rolls, and otherwise wins 1,000."""
+LOSING_BET = PlaceBet(0, SicboBet.TOTAL, 4, 500)
+"""It loses on 71 of 72 rolls, and otherwise wins 500."""
 WINNING_BETS = [PlaceBet(0, SicboBet.NUMBER, side, 10) for side in range(1, 7)]
 """Together, they win 60 on every roll."""
 
@@ -68,10 +68,14 @@ async def admit_gina(clients: Sequence[Control], table: Table) -> None:
 
 
 async def roll(node: Node) -> TableView:
-    """Roll as the shooter, and return the view after the roll."""
+    """Roll as the node's player or as Gina, whoever has the dice. Return the view after it."""
     client, runtime = Control(node), (await node.at_table()).runtime
     await until(lambda: bool(runtime.replica.final.beacon.can_close()))
-    await submit_all(client, Roll(0))
+    view = await client.view()
+    if view.players[view.shooter].name == GINA:
+        assert await play_as_gina(node, Roll(0)) == [ReceiptCode.DONE]
+    else:
+        await submit_all(client, Roll(0))
     return await client.wait_for_view(lambda view: not view.layout)
 
 

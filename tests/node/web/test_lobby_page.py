@@ -153,9 +153,10 @@ def test_pages_tell_the_truth_about_removals(visit: Visit, start_app: Callable[[
     expect(host.locator("#sheet").get_by_text("Ann", exact=True)).to_have_count(1)
     assert anna.call("table")["guest_invite"] not in phone.content()
 
-    removed = visit(ben.link)
     anna.call("remove", {"name": "Ben"})
-    ben.wait_for_view(lambda view: view["quorum_shortfall"])
+    # The node notices that the link has closed a moment before it concludes that play has stopped.
+    ben.wait_for_view(lambda view: view["quorum_shortfall"] and view["next_game"]["removed_by"])
+    removed = visit(ben.link)
     shows(removed, "Anna removed you.")
     expect(removed.get_by_role("button", name=re.compile("Continue|Agree"))).to_have_count(0)
     assert "offline" not in removed.locator("body").inner_text().lower()
