@@ -32,9 +32,8 @@ from node.app.servers import GetLinks, Servers
 from node.control.control import NodeAccess
 from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
-from node.game.operations import CreateSession, PlaceBet, Roll, Sit
+from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import HANDS_MAX, KB_PER_MINUTE_MAX
-from node.game.registry import CRAPS
 from node.lifecycle.open_table import OpenTable
 from node.replica.membership import Admit
 from node.system import IS_LINUX
@@ -211,7 +210,7 @@ async def _trace_table(root: Path, rules: tuple[str, ...], seconds: float) -> fl
     async with practice_table(plan) as host, await open_control(host.data_dir.root) as node:
         table = await host.at_table()
         guests = [ScriptedGuest(n, table.runtime.table.chain_id) for n in range(1, PLAYERS)]
-        await node.submit((CreateSession(CRAPS), Sit(0)))
+        await node.wait_for_view(lambda view: view.own.seated)
         for guest in guests:
             await node.submit((Admit(guest.join, GUEST_CHIPS, ()),))
             await guest.submit(table, Sit(0))

@@ -60,7 +60,9 @@ SYNC_TIMEOUT_SECONDS = 10
 POLL_SECONDS = 0.1
 LOG_TAIL_BYTES = 2048
 DEFAULT_NODES = 4
-YOU = "you"
+DEFAULT_NICKNAME = "Player"
+"""The name of a person who has given none. It must fit a sentence in the third person."""
+OWN_DIRECTORY = "you"
 SLOW_RULES = (f"betting_min_ms={COUNTDOWN_MS}", "betting_max_ms=600000", "absent_ms=3600000")
 """Long timeouts for a table with a human player, whose quick rolls are those of a real match."""
 MATCH = next(preset for preset in PRESETS if preset.id == "match")
@@ -158,7 +160,7 @@ class DemoPlan(msgspec.Struct, frozen=True, kw_only=True):
 
         The human player's directory has a fixed name, because a nickname may be unsafe as one.
         """
-        return self.root / (YOU if name == self.you else name)
+        return self.root / (OWN_DIRECTORY if name == self.you else name)
 
 
 def practice_plan(
@@ -172,9 +174,9 @@ def practice_plan(
 ) -> DemoPlan:
     """Return the plan of a practice table: bots and one person.
 
-    The person is named `nickname`, or "you" if that is empty. `rules` have the form `NAME=VALUE`.
+    An empty `nickname` stands for `DEFAULT_NICKNAME`. `rules` have the form `NAME=VALUE`.
     """
-    you = nickname or YOU
+    you = nickname or DEFAULT_NICKNAME
     others = [name for name in NAMES if not name_key(you).startswith(name_key(name))]
     bots = [f"{name.title()} (bot)" for name in others[: nodes - 1]]
     return DemoPlan(
@@ -246,11 +248,13 @@ async def open_table(
 async def practice_table(plan: DemoPlan) -> AsyncIterator[Node]:
     """Host a practice table in this process, and yield its node once the bots have joined.
 
+    The node seats the person, because a page and a terminal may both show that seat.
+
     Raises:
         OperatorError: The table did not start, or the node has failed.
     """
     *bots, own = prepare(plan)
-    node = Node(own.data_dir, NodeOptions())
+    node = Node(own.data_dir, NodeOptions(takes_seat=True))
     params = encode_params(parse_params(plan.game, plan.rules)[0])
     async with node.running() as nursery:
         table = NewTable(name=plan.table, params=params, seats=len(plan.names))

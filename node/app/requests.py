@@ -108,7 +108,7 @@ class SetBluetooth(Request, frozen=True):
 
 @ROUTES.add("POST /app/practice", body=ALL_FIELDS)
 class Practice(Request, frozen=True):
-    """Open a table with bots, and play there under `nickname` or else as "you".
+    """Open a table with bots, and play there under `nickname` or else as "Player".
 
     `name` is the table's name. If it is empty or invalid, the table is called "Practice".
     """

@@ -350,7 +350,7 @@ async def _play_demo(pages: "NodePages", *, guests: bool, has_quit: trio.Event) 
         with suppress(NoTableError):  # The player has left the table on the page.
             if guests:
                 await nursery.start(_invite_guests, pages)
-            await run_terminal(Control(pages.feed.node), read, QUIT_ENDS_DEMO, first="sit")
+            await run_terminal(Control(pages.feed.node), read, QUIT_ENDS_DEMO)
             has_quit.set()
         nursery.cancel_scope.cancel()
 

@@ -37,11 +37,6 @@ from node.system import is_terminal
 DEFAULT_BOT_ROLLS = 20
 """Number of rolls that bots play when there is no terminal and no `--rolls`."""
 ROLLS_MAX = 10_000
-HOST = "host"
-"""The user's nickname in a demo that guests join from their phones.
-
-With the usual nickname, "you", the guests would read "waiting for you" about the user.
-"""
 QUICK_RULES = ("betting_min_ms=2000", "betting_max_ms=4000", f"kb_per_minute={KB_PER_MINUTE_MAX}")
 """Short timers for a bots-only table, so that an offline shooter delays play only briefly."""
 
@@ -116,7 +111,7 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
             )  # fmt: skip
             return _run_bots_only(plan, as_json)
         rules = MATCH_RULES if game == MATCH.game else ()
-        plan = practice_plan(root, HOST if guests else "", nodes, game, rules)
+        plan = practice_plan(root, "", nodes, game, rules)
         run_until_ended(
             partial(
                 run_app, data_dir, ask_for_passphrase(data_dir), NO_OPTIONS, demo=(plan, guests)

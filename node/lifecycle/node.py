@@ -120,6 +120,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         has_home: When a lobby or table closes, wait in the stage `AtHome` instead of stopping.
+        takes_seat: Seat the player at the first table, without a request from a page or terminal.
         votes: Ask for a vote, so that this node is a validator.
         approves: Whose join requests are approved without asking the player.
         seats_per_address: How many new phones one address gets without a click, or 0 for any.
@@ -132,6 +133,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     has_home: bool = False
+    takes_seat: bool = False
     votes: bool = True
     approves: Approves = Approves.NOBODY
     seats_per_address: int = SEATS_PER_ADDRESS
@@ -344,9 +346,9 @@ class Node:
         if group.player.adapter is not None:
             await self._check_bluetooth()
         table: Table | None = await activity.find_table(group)
-        was_seated = False
+        takes_seat = self.options.takes_seat
         while table is not None:
-            table, was_seated = await self._play_at(group, table, was_seated=was_seated)
+            table, takes_seat = await self._play_at(group, table, takes_seat=takes_seat)
 
     async def _check_bluetooth(self) -> None:
         """Check that the Bluetooth adapter works.
@@ -369,20 +371,20 @@ class Node:
         self.notices.warn_about("bluetooth", warning)
 
     async def _play_at(
-        self, group: OpenGroup, table: Table, *, was_seated: bool
+        self, group: OpenGroup, table: Table, *, takes_seat: bool
     ) -> tuple[Table | None, bool]:
         """Run one table until it closes. Return the next one, and whether the player had a seat.
 
-        `was_seated` says whether they had one at the table from which the node has just moved.
+        With `takes_seat`, the node seats its player there.
         """
         self._enter(Starting())
         if (unattended := self.options.unattended) is not None:
-            was_seated, game = False, table.descriptor.continues or table.chain_id
+            takes_seat, game = False, table.descriptor.continues or table.chain_id
             archive_old_games(
                 self.data_dir, self.results, group.id, kept=unattended.games_kept, running=game
             )
         async with open_table(
-            group, table, was_seated=was_seated, make_runtime=self._make_runtime
+            group, table, takes_seat=takes_seat, make_runtime=self._make_runtime
         ) as opened:
             if (internet := opened.runtime.mesh.internet) is not None:
                 self.notices.tell_once(internet.notice)

@@ -97,16 +97,13 @@ async def keyboard() -> AsyncIterator[Keyboard]:
         raise OperatorError(f"{plural(read.failures, 'command')} failed")
 
 
-async def run_terminal(
-    node: NodeAccess, read: Keyboard, quit_texts: QuitTexts, first: str = ""
-) -> None:
+async def run_terminal(node: NodeAccess, read: Keyboard, quit_texts: QuitTexts) -> None:
     """Run the terminal UI at the node's table and its successors, until `quit` or the end of input.
 
     Args:
         node: The node to play at, in this process or in another.
         read: The source of input lines.
         quit_texts: The messages that explain what `quit` does.
-        first: A command to run before reading any input.
 
     Raises:
         NoTableError: The node has closed its table without a successor, or has stopped.
@@ -116,11 +113,11 @@ async def run_terminal(
         terminal = Terminal(node, await node.rules(), show, columns=_columns, quit_texts=quit_texts)
         try:
             await terminal.run(
-                partial(read, terminal.complete), first=first, sequential=not is_terminal(sys.stdin)
+                partial(read, terminal.complete), sequential=not is_terminal(sys.stdin)
             )
             is_playing = False
         except* NoTableError:
-            first, is_playing = "", not terminal.has_quit
+            is_playing = not terminal.has_quit
         finally:
             read.failures += terminal.failures
 

@@ -98,14 +98,11 @@ class Terminal:
         self._shown_session = -1
         self._is_quitting = False
 
-    async def run(
-        self, read_line: Callable[[], Awaitable[str]], *, first: str = "", sequential: bool
-    ) -> None:
+    async def run(self, read_line: Callable[[], Awaitable[str]], *, sequential: bool) -> None:
         """Run commands until `quit`, `leave table` or the end of input.
 
         Args:
             read_line: Returns the next input line, or "" at the end of input.
-            first: A command to run before reading any input.
             sequential: Wait for each command, and any roll in progress, to finish before reading
                 the next line. Use this for piped input. Otherwise a person is typing, and each
                 command counts only for the roll on the screen.
@@ -119,23 +116,19 @@ class Terminal:
             if self._view.ended:
                 self._show(standings_text(await self._node.call(GetStandings())))
             nursery.start_soon(self._follow, events)
-            line = first
-            while True:
-                if line:
-                    command = parse_line(line, self._view, self._rules)
-                    if isinstance(command, Play) and not sequential:
-                        roll = self._view.rolls + 1
-                        named = tuple(for_roll(op, roll) for op in command.operations)
-                        command = replace(command, operations=named)
-                    await self._dispatch(line.strip(), command, nursery)
-                    if self.has_quit:
-                        break
-                    if sequential:
-                        await self._wait_until_idle()
-                line = await read_line()
-                if not line:
-                    await self._wait_until_idle()
+            while line := await read_line():
+                command = parse_line(line, self._view, self._rules)
+                if isinstance(command, Play) and not sequential:
+                    roll = self._view.rolls + 1
+                    named = tuple(for_roll(op, roll) for op in command.operations)
+                    command = replace(command, operations=named)
+                await self._dispatch(line.strip(), command, nursery)
+                if self.has_quit:
                     break
+                if sequential:
+                    await self._wait_until_idle()
+            else:
+                await self._wait_until_idle()
             nursery.cancel_scope.cancel()
 
     def complete(self, typed: str) -> list[str]:

@@ -74,7 +74,7 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         is_suggested: The player should be asked now, without having to look for the button.
         is_checking: The node is computing the house edges of unusual rules, and `text` says so.
         text: What the node's owner should know or type now, as sentences, or "".
-        is_seating: The node has just moved here, and is taking a seat for the viewer.
+        is_seating: The node has just arrived here, and is taking a seat for the viewer.
         phone_start: None unless phones could start the next match.
     """
 

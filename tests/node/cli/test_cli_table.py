@@ -516,7 +516,7 @@ class PseudoTerminal:
 @pytest.mark.process
 def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
     terminal = PseudoTerminal("demo", "--nodes", 3, "--data", tmp_path)
-    terminal.read_until(r"you take a seat")
+    terminal.read_until(r"you take a seat|> Player +1,000 +0 +-")  # The node may be faster.
     terminal.type("pass 10")
     terminal.read_until(r"you bet pass 10")
     terminal.type("feild 12")
@@ -532,7 +532,7 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
     terminal.type("")
     while "pending" in (output := terminal.read_until(r"(?s)stack +net +bets.*?goes offline")):
         terminal.type("")  # the block is final, but its receipt has not arrived yet
-    assert re.search(r"> you +990 +0 +pass 10", output)
+    assert re.search(r"> Player +990 +0 +pass 10", output)
     terminal.type("ready")
     terminal.roll()
     terminal.type("quit")

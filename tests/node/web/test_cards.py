@@ -57,7 +57,7 @@ def test_cards_name_the_shooter_and_then_the_two_totals(show: Open) -> None:
     page = show(OPENING, RULES)
     for view, titles in (
         (replace(OPENING, shooter=1), ["With Ben", "Against Ben"]),
-        (replace(OPENING, shooter=0), ["With Anna", "Against Anna"]),
+        (replace(OPENING, shooter=0), ["With the shooter", "Against the shooter"]),
         (OPENING, ["With Maximilian…", "Against Maximilian…"]),
         (TARGET, ["6 first", "7 first"]),
         (match({}, 6, "24", {}), ["6 first", "7 first"]),

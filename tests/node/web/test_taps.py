@@ -28,6 +28,11 @@ from tests.node.web.phones import sit_down
 
 pytestmark = pytest.mark.extended
 
+RECORD_TOASTS_JS = """(toast) => {
+  window.toasts = [];
+  new MutationObserver(() => toasts.push(toast.textContent)).observe(toast, { childList: true });
+}"""
+
 
 @contextmanager
 def wifi(guest_url: str) -> Iterator[tuple[str, threading.Event]]:
@@ -89,6 +94,20 @@ def test_bet_tapped_in_an_outage_stays_pending_and_is_refused_after_its_roll(
         expect(chip).to_have_count(0)
         expect(host.locator("#players .sitting-out")).to_have_count(0)
         phone.close()
+
+
+def test_two_requests_for_one_seat_show_no_refusal(visit: Visit, tmp_path: Path) -> None:
+    with single_node_table(tmp_path / "anna") as (address, _):
+        page = visit(address)
+        button = page.locator("#primary")
+        expect(button).to_contain_text("Sit down")
+        expect(button).to_be_enabled()
+        page.locator("body > .toast").evaluate(RECORD_TOASTS_JS)
+        button.evaluate("(button) => (button.click(), button.click())")
+        expect(button).to_contain_text("on Pass")
+        page.locator("#bet-pass").click()  # Taps get their results in order.
+        page.wait_for_function("toasts.some((text) => text.includes('on Pass'))")
+        assert "already" not in "".join(page.evaluate("toasts"))
 
 
 def test_player_stays_ready_and_asks_to_be_waited_for_again(visit: Visit, tmp_path: Path) -> None:

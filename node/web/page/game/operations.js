@@ -115,7 +115,7 @@ const NEXT_TABLE_MS = 5_000; // How long a node may take to open the next table.
 const IDEMPOTENT = ["ready", "roll"];
 
 // Receipt codes, as in node/game/receipts.py.
-
+const ALREADY_SEATED = 9;
 const GAME_CODES = 100;
 
 /** The operations on their way to the table. Only this module writes it. */
@@ -285,13 +285,26 @@ async function sendBatch(batch) {
   batch.forEach((entry, i) => {
     const result = Array.isArray(reply) && reply[i];
     if (!result) settle(entry, failure);
-    else settle(entry, { ...result, height: Number(result.height), refused: refusalOf(result) });
+    else settle(entry, resultOf(entry.operation, result));
   });
   // One at a time, so that the proof of the seat is requested only once.
   if (envelope && Array.isArray(reply))
     sending.resultChecks = sending.resultChecks.finally(() =>
       verifyResults(state, envelope, operations, reply),
     );
+}
+
+/**
+ * Return the result of an operation as the page shows it. A request for a seat has succeeded if the
+ * player already has one: the node, another tab or an earlier request may have been faster.
+ *
+ * @param {Operation} operation
+ * @param {Api<"OperationResult">} result
+ * @returns {Result}
+ */
+function resultOf(operation, result) {
+  const hasSeat = operation.op === "sit" && result.code === ALREADY_SEATED;
+  return { ...result, height: Number(result.height), refused: hasSeat ? "" : refusalOf(result) };
 }
 
 /** @returns {Promise<void>} Resolves once the page shows another table, or should have. */

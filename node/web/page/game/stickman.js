@@ -1,6 +1,6 @@
 /** @file Chooses the status text and the countdown from the game model. */
 
-import { formatList, formatNames, memberName } from "../lib/format.js";
+import { aboutPlayer, formatList, formatNames, memberName } from "../lib/format.js";
 import { app } from "../lib/store.js";
 import { total } from "../lib/total.js";
 import { isBigScreen } from "../lib/viewer.js";
@@ -104,14 +104,17 @@ function isLastCall({ view: { minutes_left: minutesLeft, rolls }, rolling, gameI
  *
  * @param {Game} game
  */
-function meaningOf({ rolling, earlyRoll, recentRolls, point, shooter, names }) {
+function meaningOf({ rolling, earlyRoll, recentRolls, point, shooter, names, view }) {
   const last = recentRolls.at(-1);
   const roll = rolling ? earlyRoll : last;
   if (!roll && rolling) return t("table.diceOut");
   if (!roll || (!point && roll.outcome === "number"))
-    return shooter ? t("plain.firstRoll", shooter) : t("table.hint.placeBets");
-  const name = (rolling ? shooter?.name : names[last?.shooter ?? -1]) ?? t("plain.theShooter");
-  return t(`plain.meanings.${roll.outcome}`, { n: total(roll.dice), point, name });
+    return shooter ? aboutPlayer("plain.firstRoll", shooter) : t("table.hint.placeBets");
+  const [key, values] = [`plain.meanings.${roll.outcome}`, { n: total(roll.dice), point }];
+  if (roll.outcome !== "natural" && roll.outcome !== "craps") return t(key, values);
+  const slot = (rolling ? shooter?.index : last?.shooter) ?? -1;
+  const name = names[slot] ?? t("plain.theShooter");
+  return aboutPlayer(key, { name, me: slot >= 0 && slot === view.me }, values);
 }
 
 /** @param {Game} game */
@@ -152,12 +155,12 @@ function hintOf(game, result) {
   if (isLastCall(game) && game.hasPuck && !result) return t("table.hint.lastHand");
   // A tentative shooter is not named, because another player's bet may still take the dice.
   const shooter = game.view.shooter_tentative ? null : game.shooter;
-  const values = { name: shooter?.name, n: game.point };
+  const values = { n: game.point };
   if (needsBetToRejoin(game) && !shooter?.me && !hasShooterTimedOut(game))
     return t(result ? "table.hint.betToRejoin" : "table.hint.sittingOut");
   if (game.shooterChange) {
     const { reason, previous } = game.shooterChange;
-    return t(`table.shooterChange.${reason}.${previous.me ? "me" : "other"}`, previous);
+    return aboutPlayer(`table.shooterChange.${reason}`, previous);
   }
   if (game.view.match) return ""; // The cards and the buttons name the shooter.
   if (game.point) {
@@ -166,7 +169,7 @@ function hintOf(game, result) {
     if (game.recentRolls.at(-1)?.outcome !== "pointSet") return t("table.hint.point", values);
   }
   if (!shooter) return t("table.hint.placeBets");
-  return t(shooter.me ? "table.hint.hasDiceMe" : "table.hint.hasDice", values);
+  return aboutPlayer("table.hint.hasDice", shooter);
 }
 
 /**

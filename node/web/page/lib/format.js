@@ -50,6 +50,16 @@ export function formatNames(names, count = names.length) {
 }
 
 /**
+ * Return a sentence about a player. Its text `me` addresses the viewer, and `other` names anyone else.
+ *
+ * @param {string} key
+ * @param {{name: string, me: boolean}} player
+ * @param {object} [values] The sentence's other placeholders.
+ */
+export const aboutPlayer = (key, { name, me }, values = {}) =>
+  t(`${key}.${me ? "me" : "other"}`, { ...values, name });
+
+/**
  * Format a place, such as "1st" or "212th".
  *
  * @param {number} n

@@ -4,7 +4,7 @@ import { affordableStake, cardStake, profit } from "../../game/amounts.js";
 import { betTitle, blockedReason, plainBet } from "../../game/bets.js";
 import { betting, placeBet, takeDown } from "../../game/betting.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
-import { ordinal, shortName, signed } from "../../lib/format.js";
+import { aboutPlayer, ordinal, shortName, signed } from "../../lib/format.js";
 import { game, redraw } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
 import { t } from "../../texts/catalog.js";
@@ -30,10 +30,12 @@ function offeredBets() {
   return [...sides, "field"].filter((name) => areas.has(name));
 }
 
-/** Return the title of a bet on the next roll, with the shooter's name. @param {string} name */
+/** Return the title of a bet on the next roll, which names any other shooter. @param {string} name */
 function titleOf(name) {
-  if (!game.shooter || !Object.values(LINE_BETS).includes(name)) return betTitle(game, name);
-  return t(`plain.sides.${name}`, { name: shortName(game.shooter.name) });
+  const { shooter } = game;
+  const isSide = Object.values(LINE_BETS).includes(name);
+  if (!isSide || !shooter || shooter.me) return betTitle(game, name);
+  return t(`plain.sides.${name}`, { name: shortName(shooter.name) });
 }
 
 /** Return the viewer's chips on a card, as `chipRow` takes them. @param {string} name */
@@ -75,7 +77,6 @@ function score() {
   const rows = raceRows();
   const leader = soleLeader(rows);
   const isTied = rows[1]?.place === 1;
-  const lead = leader?.slot === view.me ? "plain.youLead" : "race.leadsAlone";
   const place = { rank: ordinal(rank), players: totals.ranked };
   return h(
     "div.standing hbox",
@@ -85,7 +86,7 @@ function score() {
         "p.vbox",
         rank > 0 && h("b", t("plain.place", place)),
         leader
-          ? h("span", t(lead, { name: shortName(leader.name) }))
+          ? h("span", aboutPlayer("race.leadsAlone", { ...leader, name: shortName(leader.name) }))
           : isTied && h("span", t("race.tied")),
       ),
   );

@@ -19,7 +19,7 @@ import {
 import { detectShooterChange } from "../../game/model.js";
 import { dropOutbox, op, submit } from "../../game/operations.js";
 import { ownerName } from "../../lib/format.js";
-import { app, game, redraw, setGame } from "../../lib/store.js";
+import { game, redraw, setGame } from "../../lib/store.js";
 import { hasControls, isBigScreen, isOwner, isTableScreen } from "../../lib/viewer.js";
 import * as guest from "../../net/guest.js";
 import { followTable } from "../../net/live.js";
@@ -82,7 +82,7 @@ function leaveTable(before) {
  * @param {() => void} options.onGuestUpdate Called before a guest's new game model is drawn.
  */
 export function connect({ comesFromLobby, onGuestUpdate }) {
-  connection.shouldSit ||= !isTableScreen && (comesFromLobby || app.practice);
+  connection.shouldSit ||= !isTableScreen && comesFromLobby;
   for (const size of [smallScreen, roomyScreen, wideScreen])
     size.addEventListener("change", () => game && redraw());
   patch($("headline"), t("table.status.loading.title"));

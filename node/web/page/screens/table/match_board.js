@@ -1,7 +1,7 @@
 /** @file A match on a large screen: the rules, the announcements, the race and the finale. */
 
 import { isHeldUp } from "../../game/model.js";
-import { formatList } from "../../lib/format.js";
+import { aboutPlayer, formatList } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { hasControls } from "../../lib/viewer.js";
 import { msUntil } from "../../net/clock.js";
@@ -146,12 +146,16 @@ function leadHeading(rows) {
   const [first, second] = rows;
   if (!first?.place) return h("h2", t("race.goal"));
   if (!hasLeader(rows)) return h("h2", t("race.noLeader"));
-  if (!second?.place) return h("h2", t("race.leadsAlone", first));
+  if (!second?.place) return h("h2", aboutPlayer("race.leadsAlone", first));
   if (second.place === 1) return h("h2", t("race.tied"));
-  const values = { name: first.name, n: first.net - second.net };
+  const values = { n: first.net - second.net };
   return state.match.shown.isNewLeader
-    ? h("h2.new-leader", { id: `leader-${first.slot}` }, t("race.newLeader", values))
-    : h("h2", t("race.leads", values));
+    ? h(
+        "h2.new-leader",
+        { id: `leader-${first.slot}` },
+        aboutPlayer("race.newLeader", first, values),
+      )
+    : h("h2", aboutPlayer("race.leads", first, values));
 }
 
 /**
@@ -166,6 +170,21 @@ function banner(match, rows) {
   return h("div.announcement hbox", h("h2", handName(match)), h("strong", handDetail(match)));
 }
 
+/** @param {string} name */
+const playerNamed = (name) => ({ name, me: name === game.myName });
+
+/**
+ * Like `aboutPlayer`, for two players. If the viewer is one of them, `name` is the other one.
+ *
+ * @param {string} key
+ * @param {string[]} names
+ * @param {object} [values]
+ */
+function aboutPair(key, names, values) {
+  const others = names.filter((name) => name !== game.myName);
+  return aboutPlayer(key, { name: formatList(others), me: others.length < names.length }, values);
+}
+
 /** Return who wins on each total or, if it is one player, the next contest. @param {RaceRow[]} rows */
 function finaleCards(rows) {
   const { finale } = game;
@@ -177,9 +196,10 @@ function finaleCards(rows) {
   const contest = closestContest(rows.filter((row) => row.place && row.name !== name));
   /** @param {string} caption @param {string} text */
   const card = (caption, text) => h("li.hbox", h("p.vbox", caption, h("strong", text)));
+  const result = aboutPlayer("race.winsEitherWay", playerNamed(name));
   return [
-    card(t(isSafe ? "race.outOfReach" : "race.withinReach"), t("race.winsEitherWay", { name })),
-    contest && card(t("race.closest"), t("race.contest", contest)),
+    card(t(isSafe ? "race.outOfReach" : "race.withinReach"), result),
+    contest && card(t("race.closest"), aboutPair("race.contest", contest.names, contest)),
   ];
 }
 
@@ -198,16 +218,23 @@ function closestContest(rows) {
     );
     const isOpen = gaps[0] * gaps[1] < 0;
     const distance = isOpen ? 0 : Math.min(...gaps.map(Math.abs));
-    return { names: formatList([ahead.name, behind.name]), n, distance };
+    return { names: [ahead.name, behind.name], n, distance };
   });
   return pairs.sort((a, b) => a.distance - b.distance)[0];
 }
 
 /** @param {Game["finale"][number]} ending */
-function endingCard({ total, winners, winner_count: count }) {
+function winnersText({ winners, winner_count: count }) {
+  if (count === 1) return aboutPlayer("race.wins", playerNamed(winners[0]));
+  if (count === 2) return aboutPair("race.share", winners);
+  return count ? t("race.manyShare", { count }) : t("race.nobodyWins");
+}
+
+/** @param {Game["finale"][number]} ending */
+function endingCard(ending) {
+  const { total, winners } = ending;
   winners.forEach(keepUntranslated);
-  const key = ["race.nobodyWins", "race.wins", "race.share"][count] ?? "race.manyShare";
-  const result = h("strong", t(key, { name: winners[0], names: formatList(winners), count }));
+  const result = h("strong", winnersText(ending));
   return h(
     "li.hbox",
     h("b.centered", { "aria-hidden": "true" }, total),

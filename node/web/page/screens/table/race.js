@@ -32,7 +32,7 @@ const bestOf = (slot) =>
 /** Return the players to show, the leader first. `place` is 0 for a player without a rank. */
 export function raceRows() {
   const players = game.view.players
-    .map((player, slot) => ({ ...player, slot, best: bestOf(slot) }))
+    .map((player, slot) => ({ ...player, slot, me: slot === game.view.me, best: bestOf(slot) }))
     .filter((player) => !(player.removed || player.is_table))
     .sort((a, b) => Number(b.is_ranked) - Number(a.is_ranked) || b.net - a.net)
     .slice(0, game.isCrowd ? CROWD_ROWS : LISTED_MAX);
@@ -54,11 +54,11 @@ export const hasLeader = ([first, ...others]) =>
 export const soleLeader = (rows) => (hasLeader(rows) && rows[1]?.place !== 1 ? rows[0] : null);
 
 /** Return a player's avatar and name, marked if they shoot or are done. @param {RaceRow} row */
-export const nameTag = ({ name, color, slot, ready }) =>
+export const nameTag = ({ name, color, slot, me, ready }) =>
   h(
     "div.name-tag hbox",
     avatar(name, color),
-    h("strong", name),
+    h("strong", me ? t("table.you") : name),
     slot === game.view.shooter && die(5),
     ready &&
       !game.view.match?.is_quick &&
