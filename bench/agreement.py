@@ -42,6 +42,7 @@ from node.replica.key_ring import EpochKeys
 from node.replica.membership import new_member
 from node.replica.replica import Replica, Setup
 from node.storage.keystore import Keys
+from node.storage.table_file import member_of
 from tests.harness.scripted_network import ScriptedNetwork
 
 CHAIN_ID = digest("bench", b"agreement")
@@ -144,14 +145,7 @@ class SimulatedTable:
     def setup(self, keys: Keys) -> Setup:
         """Return the startup configuration of the node that owns `keys`."""
         members = tuple(
-            new_member(
-                member_keys.identity.public_key,
-                f"node {i}",
-                member_keys.consensus.public_key,
-                member_keys.dealing_public,
-                votes=True,
-                stack=PARAMS.buy_in,
-            )
+            new_member(member_of(member_keys, f"node {i}"), votes=True, stack=PARAMS.buy_in)
             for i, member_keys in enumerate(self.keys)
         )
         return Setup(

@@ -28,6 +28,7 @@ from node.replica.execution import Execution
 from node.replica.membership import Membership, new_member
 from node.replica.mempool import Mempool, sign_action
 from node.replica.state import ChainContext, genesis_state
+from node.storage.table_file import member_of
 
 PLAYERS = 4
 MANY_PLAYERS = 1_000
@@ -104,14 +105,7 @@ def measure_blocks() -> dict[str, object]:
     context = ChainContext(chain_id, PARAMS, verify)
     membership = Membership.genesis(
         [
-            new_member(
-                member_keys.identity.public_key,
-                f"player {i}",
-                member_keys.consensus.public_key,
-                member_keys.dealing_public,
-                votes=True,
-                stack=PARAMS.buy_in,
-            )
+            new_member(member_of(member_keys, f"player {i}"), votes=True, stack=PARAMS.buy_in)
             for i, member_keys in enumerate(keys)
         ],
         range(PLAYERS),

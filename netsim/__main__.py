@@ -44,12 +44,8 @@ from netsim.runner.sweep_report import Summary, format_sweep
 from netsim.scenario.counters import never_reached, unused_classes
 from netsim.scenario.plugin_file import read_plugin
 from netsim.scenario.replay_token import Token, parse_token
-from netsim.scenario.schema import (
-    SEED_MAX,
-    Scenario,
-    list_builtin_scenarios,
-    read_builtin_scenario,
-)
+from netsim.scenario.schema import SEED_MAX, Scenario
+from netsim.scenario.sources import list_builtin_scenarios, read_builtin_scenario
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome, Run
 from node.cli.broken_pipe import BrokenPipeGroup

@@ -24,6 +24,7 @@ from netsim.scenario import schema
 from netsim.scenario.counters import EventCounter
 from netsim.scenario.plugin_file import PluginError, read_plugin
 from netsim.scenario.schema import Scenario, ScenarioError
+from netsim.scenario.sources import read_scenario_text
 from netsim.tiers.outcome import Outcome, Violation
 
 __all__ = [
@@ -49,7 +50,7 @@ def load_scenario(
         PluginError: A plug-in cannot be loaded, or the scenario needs one that is not given.
     """
     name = os.fspath(name)
-    return parse_scenario(schema.read_scenario_text(name), plugins, source=name)
+    return parse_scenario(read_scenario_text(name), plugins, source=name)
 
 
 def parse_scenario(

@@ -51,6 +51,7 @@ class Domain(enum.IntEnum):
     PEER_ADDRS = 8
     LINK = 9
     KEY_PROOF = 10
+    KEY_BINDING = 11
 
 
 class Signer(Protocol):

@@ -766,7 +766,8 @@ class AccountingChecker:
         """
         request_id = join
         if len(join) != 32:
-            (identity, *keys, nickname), is_guest, _proof = _decode(parse_envelope(join).payload)
+            member, is_guest, _proof = _decode(parse_envelope(join).payload)
+            identity, *keys, nickname, _binding = member
             fields = identity, nickname, *keys, is_guest
             request_id = tagged_hash(b"join-request", encoding.encode(fields))
             self._applicants[request_id] = identity, is_guest

@@ -152,6 +152,11 @@ class Invariants:
         )  # reported final height, by host
         self._stored = defaultdict[int, int](lambda: start_height)  # stored final height, by host
         self._final_views: dict[int, EpochView] = {}
+        self._false_states: dict[int, tuple[bytes, str]] = {}  # by host: the block, and the lie
+
+    def expect_false_state(self, host: int, block: bytes, part: str) -> None:
+        """Record that `host` is offered the state after `block`, in which `part` is false."""
+        self._false_states[host] = block, part
 
     def enter_epoch(self, replica: Replica) -> None:
         """Record the epoch that a node is in, and check that all nodes agree on its validators."""
@@ -262,7 +267,7 @@ class Invariants:
                 self._check_records(host, effect.records)
             case Committed():
                 self._check_reported_block(host, effect)
-            case Halt(reason):
+            case Halt(reason) if host not in self._false_states:
                 raise InvariantViolationError(f"halt: host {host}: {reason}")
             case PeerFault(peer, fault) if (
                 peer not in self.byzantine and peer not in self.version_skewed
@@ -330,6 +335,7 @@ class Invariants:
             elif isinstance(record, BlockLogged):
                 self._blocks[record.hash] = (record.header, record.body)
             elif isinstance(record, FinalLogged):
+                self._check_is_not_false(host, record.hash)
                 self._check_stored_final(host, record, records)
             elif isinstance(record, SnapshotLogged):
                 self._snapshots.setdefault(record.hash, record.state)
@@ -342,6 +348,13 @@ class Invariants:
         self._conformance.store(host, records)
         if any(isinstance(record, VoteLogged) for record in records):
             self._check_stored_with_vote(host)
+
+    def _check_is_not_false(self, host: int, block: bytes) -> None:
+        false_block, part = self._false_states.get(host, (b"", ""))
+        if block == false_block:
+            raise InvariantViolationError(
+                f"false-state: host {host} has adopted a state whose part {part} is false"
+            )
 
     def _check_download(self, host: int, record: FetchedLogged) -> None:
         """Check that state sync stores only true leaves (PROTOCOL 10).

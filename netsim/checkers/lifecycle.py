@@ -61,9 +61,9 @@ class LifecycleChecker:
             raise InvariantViolationError(
                 f"lifecycle: epoch {epoch} has only the validators {list(validators)}"
             )
+        if epoch != self._epoch:
+            self._approvals, self._admissions = {}, {}
         self._epoch, self._validators = epoch, validators
-        for approvers in self._admissions.values():
-            approvers[:] = (slot for slot in approvers if slot in validators)
         self._validators_min = min(VALIDATORS_MIN, len(validators))
 
     def on_move(self, validators: Sequence[int], barred: Sequence[int]) -> None:
@@ -110,7 +110,7 @@ class LifecycleChecker:
         approvals = self._approvals.setdefault(motion, {})
         approvals[player] = time_ms
         count = sum(
-            slot in self._validators and slot not in self._removed and time_ms < at_ms + APPROVAL_MS
+            slot not in self._removed and time_ms < at_ms + APPROVAL_MS
             for slot, at_ms in approvals.items()
         )
         removes_computer = motion[0] == Tag.REMOVE and motion[1] not in self._guests

@@ -43,13 +43,12 @@ from node.replica.genesis import (
     Join,
     MemberKeys,
 )
+from node.replica.key_binding import bind_keys, prove_key
 from node.replica.key_ring import EpochKeys
 from node.replica.membership import (
     REQUESTS_PER_VALIDATOR,
     Admit,
-    Member,
     new_member,
-    prove_key,
     request_id,
 )
 from node.replica.mempool import AnyOperation
@@ -70,9 +69,10 @@ def _seed(chain_id: bytes, purpose: str, index: int) -> bytes:
     return digest(purpose, chain_id + bytes((index,)))
 
 
-def public_keys_of(member: Member) -> MemberKeys:
-    """Return a member as a descriptor or a join request lists it."""
-    return MemberKeys(member.identity, member.consensus_key, member.dealing_key, member.nickname)
+def _member_keys(identity: Signer, consensus: Signer, box_seed: bytes, name: str) -> MemberKeys:
+    dealing_key = X25519PrivateKey.from_private_bytes(box_seed).public_key().public_bytes_raw()
+    public = consensus.public_key, dealing_key
+    return MemberKeys(identity.public_key, *public, name, bind_keys(identity, *public))
 
 
 class ReplicaCluster:
@@ -155,10 +155,7 @@ class ReplicaCluster:
         self._box_seeds = [_seed(chain_id, "box", i) for i in range(n + newcomers)]
         members = [
             new_member(
-                identity_key.public_key,
-                f"player {i}",
-                consensus_key.public_key,
-                X25519PrivateKey.from_private_bytes(box).public_key().public_bytes_raw(),
+                _member_keys(identity_key, consensus_key, box, f"player {i}"),
                 votes=True,
                 stack=self.params.buy_in,
             )
@@ -192,7 +189,7 @@ class ReplicaCluster:
         """
         member = self.newcomers[index - len(self._members)]
         proof = prove_key(self._keys[index][0], member.identity, self.chain_id)
-        request = encode(Join(public_keys_of(member), member.guest, b"" if member.guest else proof))
+        request = encode(Join(member.as_founder(), member.guest, b"" if member.guest else proof))
         signed = sign_envelope(self.key_of(index), Domain.JOIN, self.chain_id, request)
         return Admit(signed, self.params.buy_in, ())
 
@@ -235,9 +232,6 @@ class ReplicaCluster:
                 request.member.identity
                 for request in membership.join_requests
                 if host in request.approvers
-                # After validators have left, it can take a repeated approval to admit.
-                if sum(map(membership.may_approve, request.approvers))
-                < membership.approvals_needed(request.member)
             }
             waiting = [index for index in newcomers if index >= len(membership.members)]
             if owed := [

@@ -1,4 +1,4 @@
-"""The behaviors of a `faulty-forwarder`, a `faulty-founder` and a `phone-flood`."""
+"""The behaviors of a `faulty-forwarder`, a `faulty-founder` and the other cheaters."""
 
 from typing import Literal, TypeAlias
 
@@ -6,6 +6,12 @@ Forwards = Literal["honest", "delay", "delay-large", "stall", "trickle", "drop",
 FounderCheat: TypeAlias = Literal[
     "withheld-signature", "two-drafts", "forged-start", "forged-checkpoint", "stale-checkpoint",
     "hidden-settlement", "withheld-share", "forged-move",
+]  # fmt: skip
+StatePart: TypeAlias = Literal[
+    "epoch", "validators", "validators-without-seal", "height", "flags", "leader-seed", "secrets",
+    "consensus-key", "dealing-key", "next-consensus-key", "next-dealing-key", "first-keys",
+    "previous-keys", "identity", "motion", "admission", "absence-report", "wish-to-vote",
+    "vote-requests", "epoch-start", "rate-limit", "sequence-number", "timers", "pause", "ledger",
 ]  # fmt: skip
 Tactic: TypeAlias = Literal[
     "store", "call", "in-turn", "hold-dice", "equivocate", "show-some", "own-blocks", "silent",

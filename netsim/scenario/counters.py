@@ -55,6 +55,7 @@ COUNTERS: Mapping[str, str] = {
     "held_ms": "Milliseconds for which `hold` paused the schedule of the faults.",
     "cheats": "Faults that the `scripted` cheaters began to commit.",
     "takeovers": "Runs that ended because honest validators left a quorum to `scripted` cheaters.",
+    "false_states": "Nodes that halted at a false state of a `former-house`.",
     "recoveries": "Times that the recovery bound applied to a node again after an outage.",
     "quarantines": "Damaged stores that were moved aside after a `misdirected-write`.",
     "mtu_drops": "Frames that a `black-hole` dropped.",

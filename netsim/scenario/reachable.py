@@ -66,6 +66,7 @@ def reachable_counters(scenario: s.Scenario) -> set[str]:
         (has(s.LyingDisk, s.MisdirectedWrite, s.Restore, s.HonestRestore), "records_lost"),
         (has(s.FollowerFlood), "flood_responses"),
         (has(s.PhoneFlood), "flood_actions"),
+        (has(s.FormerHouse), "false_states"),
         (has(s.Cheat), "cheats"),
         (has(s.NewMember), "joins"),
         (has(s.Departure), "departures"),

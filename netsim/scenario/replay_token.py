@@ -19,10 +19,9 @@ from netsim.scenario.schema import (
     SEED_MAX,
     Scenario,
     ScenarioError,
-    list_builtin_scenarios,
-    load_scenario,
     parse_scenario,
 )
+from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from netsim.scenario.toml_format import format_scenario, scenario_hash
 from node.errors import OperatorError
 

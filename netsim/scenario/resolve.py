@@ -33,7 +33,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
     s.Meddle, s.Censor, s.FaultyForwarder, s.PhoneFlood, s.ClosedLid, s.PhoneOffline,
-    s.PhoneReload, s.Distraction, s.GateCrasher, s.FaultyFounder,
+    s.PhoneReload, s.Distraction, s.GateCrasher, s.FaultyFounder, s.FormerHouse,
 )  # fmt: skip
 """Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 

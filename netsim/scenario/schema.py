@@ -6,10 +6,8 @@ choices for a seed, and returns the resolved scenario that is stored, shrunk and
 """
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from importlib import resources
 from itertools import chain, product
 from math import prod
-from pathlib import Path
 from typing import Annotated, Any, ClassVar, Literal, TypeAlias, get_args
 
 import msgspec
@@ -26,7 +24,7 @@ from netsim.model.distributions import (
 from netsim.model.nat import NatKind
 from netsim.model.topology import CITIES
 from netsim.scenario.buttons import WHIMS
-from netsim.scenario.cheats import Forwards, FounderCheat, Tactic
+from netsim.scenario.cheats import Forwards, FounderCheat, StatePart, Tactic
 from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.targets import FRAME_KINDS, NODE_TIER_EVENTS, NODE_TIER_ROLES
 from netsim.scenario.toml_errors import explain_validation_error, format_error
@@ -37,7 +35,6 @@ from node.replica.genesis import MEMBERS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.settings.table_rules import change_params
 from node.storage.toml import parse_toml
-from node.text_input import read_text
 from transport.broker.session import BROKERS_MAX
 
 NODES_MAX = 100_000
@@ -102,7 +99,8 @@ class NodesSection(_Section, frozen=True):
         faulty: Limit on hosts per table that are Byzantine or have a disk that loses data. `f` is
             the number that the protocol tolerates: fewer than a third of the table. `max(f,1)` also
             allows one at a table of two or three. `quorum-1` is the most that have no quorum.
-        newcomers: Additional hosts per table, for `join` faults or a `follower-flood`.
+        newcomers: Additional hosts per table, for `join` faults, a `follower-flood` or a
+            `former-house`.
         speeds: The [speeds](../netsim.md#charge-for-work) of nodes 0, 1, 2 and so on. 0.2 is five
             times slower than 1. A list that is shorter than the table is repeated. If it is empty,
             work takes no time.
@@ -113,7 +111,7 @@ class NodesSection(_Section, frozen=True):
     count: Annotated[int, msgspec.Meta(ge=1, le=NODES_MAX)] = 4
     table_size: Annotated[int, msgspec.Meta(ge=0, le=TABLE_MAX)] = 0
     faulty: FaultyCount | Count = "f"
-    newcomers: Annotated[int, msgspec.Meta(ge=0, le=8)] = 0
+    newcomers: Annotated[int, msgspec.Meta(ge=0, le=32)] = 0
     speeds: tuple[Speed, ...] = (1.0,)
     cpu: Duration = Duration(0)
     write: Duration = Duration(0)
@@ -739,6 +737,19 @@ class FollowerFlood(Fault, tag="follower-flood", frozen=True):
     """All newcomers are admitted as non-validators, and flood every node with block requests."""
 
 
+class FormerHouse(Fault, tag="former-house", frozen=True):
+    """A sole validator gives each newcomer in turn a vote, in a certified state that is false.
+
+    The newcomer must halt. It needs a table of one node.
+
+    Attributes:
+        parts: The part of the state that is false for each newcomer. The default is all parts, in
+            a random order.
+    """
+
+    parts: tuple[StatePart, ...] = ()
+
+
 class PhoneFlood(Fault, tag="phone-flood", frozen=True):
     """An attacker invents phones, which send any legal operations as fast as they may.
 
@@ -867,6 +878,7 @@ AnyFault: TypeAlias = (
     | RelayDown | RelayDisconnect | FaultyLeader | FaultyForwarder | Distance | HonestRestore
     | OmitFrames | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor | PhoneFlood
     | ClosedLid | PhoneOffline | PhoneReload | Distraction | GateCrasher | FaultyFounder
+    | FormerHouse
 )  # fmt: skip
 
 
@@ -1182,50 +1194,6 @@ def parse_scenario(text: str, source: str = "scenario") -> Scenario:
     return scenario
 
 
-def load_scenario(name: str) -> Scenario:
-    """Load the built-in scenario called `name`, or else the scenario file at that path.
-
-    Raises:
-        ScenarioError: The scenario does not exist, cannot be read, or is invalid.
-    """
-    return parse_scenario(read_scenario_text(name), name)
-
-
-def read_scenario_text(name: str) -> str:
-    """Return the TOML text of the built-in scenario `name`, or else of the file at that path.
-
-    Raises `ScenarioError` if there is no such scenario or the file cannot be read.
-    """
-    if name in list_builtin_scenarios():
-        return read_builtin_scenario(name)
-    path = Path(name)
-    if not path.suffix and not path.exists():
-        raise ScenarioError(f"{name}: no such file or built-in scenario (see `netsim list`)")
-    try:
-        return read_text(path, SCENARIO_CHARS_MAX)
-    except (OSError, ValueError) as error:
-        raise ScenarioError(f"{name}: cannot be read: {error}") from None
-
-
-def read_builtin_scenario(name: str) -> str:
-    """Return the TOML text of a built-in scenario, with its comments.
-
-    Raises:
-        ScenarioError: No built-in scenario has this name.
-    """
-    if name not in list_builtin_scenarios():
-        raise ScenarioError(f"{name}: no such built-in scenario (see `netsim list`)")
-    resource = resources.files("netsim").joinpath("scenario", "builtin", f"{name}.toml")
-    return resource.read_text(encoding="utf-8")
-
-
-def list_builtin_scenarios() -> tuple[str, ...]:
-    """Return the sorted names of the built-in scenarios."""
-    directory = resources.files("netsim").joinpath("scenario", "builtin")
-    names = [entry.name for entry in directory.iterdir() if entry.name.endswith(".toml")]
-    return tuple(sorted(name.removesuffix(".toml") for name in names))
-
-
 # Validation.
 
 
@@ -1512,10 +1480,12 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
             if len(fault.groups) == 1:
                 yield f"{path}.groups", "a partition needs at least two groups"
         joins += isinstance(fault, NewMember)
-        if isinstance(fault, FollowerFlood) and (
+        if isinstance(fault, FollowerFlood | FormerHouse) and (
             not scenario.nodes.newcomers or NewMember in map(type, scenario.fault)
         ):
-            yield path, "a follower-flood needs at least one newcomer, and leaves none for a join"
+            yield path, f"a {fault.tag} needs at least one newcomer, and leaves none for a join"
+        if isinstance(fault, FormerHouse) and table_size != 1:
+            yield path, f"a former-house needs a table of one node, not {table_size}"
     if joins > (newcomers := scenario.nodes.newcomers):
         yield "$.nodes.newcomers", f"{joins} joins need as many newcomers, not {newcomers}"
 

@@ -29,6 +29,7 @@ from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 # CBOR prefixes of a 32-byte key, a short text and a long text.
 _KEY, _TEXT, _LONG_TEXT = b"\x58\x20", 0x60, 0x78
 _KEY_SIZE = len(_KEY) + 32
+_BOUND_KEYS = b"\x83" + _KEY  # An array of three items, the first of which is a key.
 _PATH_OR_ADDRESS = re.compile(r"(?<!\S)\S*[/.:@\\]\w(?:.*[/.:@\\]\w)?\S*")
 """Matches the file paths and network addresses in an error message, so that they can be removed.
 
@@ -238,7 +239,7 @@ def _players_in(content: bytes) -> Iterator[_Player]:
         name, end = _text_at(content, offset + _KEY_SIZE)
         if not name or validate_name("nickname", name):
             continue
-        if content.startswith(_KEY, end):  # A `Member`, which starts with its identity key.
+        if content.startswith(_BOUND_KEYS, end):  # A `Member`, which starts with its identity key.
             yield _Player(key, key, name)
         # A `Join` request.
         elif offset >= 2 * _KEY_SIZE and content.startswith(_KEY, offset - 2 * _KEY_SIZE):

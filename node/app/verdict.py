@@ -63,6 +63,8 @@ def _cluster_problem(node: Node) -> str:
 def _table_problem(table: OpenTable) -> str:
     runtime = table.runtime
     membership = runtime.replica.final.membership
+    if runtime.replica.is_record_false:
+        return as_clause(runtime.halt_text)
     if runtime.halted:
         return f"this node has halted ({runtime.halted}): keep its data directory, and restart it"
     if membership.has_ended:

@@ -57,6 +57,7 @@ from node.network.invite import Invite, format_invite
 from node.network.mdns import DiscoveredTable
 from node.network.mesh import PAUSE_FACTOR, LocalLinkFactory
 from node.network.site_link import site_link
+from node.proofs.certified_state import FalseStateError
 from node.proofs.checkpoint import Checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.genesis import NONCE_BYTES, Join, lobby_id_of
@@ -686,6 +687,9 @@ class Place(ABC):
         try:
             checkpoint = verify_checkpoint(data, verify)
             return checkpoint.complete(table), checkpoint
+        except FalseStateError as error:
+            log.warning("refusing a table table=%s reason=%s", table.chain_id.hex(), error)
+            raise OperatorError(Text("record_false")) from None
         except RefutedError as error:
             raise OperatorError(f"the other computer sent an invalid table: {error}") from None
 

@@ -13,7 +13,7 @@ from node.group.request_queue import Standing
 from node.group.seat_request import refusal_answer
 from node.network.address_book import AddressEntry
 from node.network.interfaces import address_group
-from node.replica.genesis import RULES_VERSION, MemberKeys
+from node.replica.genesis import RULES_VERSION
 from node.storage import keystore
 from node.texts import Text, Wording
 from node.views.lobby import AddressView, JoinRequestView
@@ -176,5 +176,4 @@ def _is_own_request(envelope: bytes, sender: Computer, chain_id: bytes) -> bool:
     applicant = verified_applicant(envelope, chain_id)
     if isinstance(applicant, str):
         return True  # The desk says what is wrong with it.
-    keys = applicant.identity, applicant.consensus_key, applicant.dealing_key
-    return not applicant.guest and MemberKeys(*keys, applicant.nickname) == sender.member
+    return not applicant.guest and applicant.as_founder() == sender.member

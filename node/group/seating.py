@@ -177,9 +177,7 @@ class HostedLobby(Place):
 
     def _set_name(self, name: str) -> None:
         own = self._own = replace(self._own, member=replace(self._own.member, nickname=name))
-        keys = own.member.consensus_key, own.member.dealing_key
-        host = new_member(own.identity, name, *keys, votes=True)
-        self._membership = Membership.genesis([host], [0])
+        self._membership = Membership.genesis([new_member(own.member, votes=True)], [0])
         if decode_params(self._plan.params).hall:
             self._membership.open_hall()
 

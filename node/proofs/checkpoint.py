@@ -18,6 +18,7 @@ from consensus.encoding import DecodeError, Record, decode_as, digest, encode
 from consensus.light_client import HeaderBytes, TrustedEpoch, check_certificate
 from consensus.protocol.messages import BlockFlag, CertificateBytes, Header, VoteKind, block_hash
 from node.game.params import decode_params
+from node.proofs.certified_state import certified_state, signed_start
 from node.proofs.replay import MissingError, RefutedError, prove_epochs, read_table_params
 from node.replica.carry import carry, settle_rolls
 from node.replica.epoch_change import EpochChange
@@ -27,9 +28,7 @@ from node.replica.state import (
     BlockPosition,
     ChainContext,
     ChainState,
-    decode_snapshot,
     encode_snapshot,
-    start_state,
 )
 from node.storage.table_file import Table
 
@@ -169,25 +168,31 @@ def own_checkpoint(table: Table, replica: Replica) -> Checkpoint | None:
 
 
 def verify_checkpoint(data: bytes, verify: Verify) -> Checkpoint:
-    """Decode and verify a `CheckpointProof`. Any invalid input raises `RefutedError`."""
+    """Decode and verify a `CheckpointProof`. Any invalid input raises `RefutedError`.
+
+    It is a `FalseStateError` if the proofs are valid, but the state is not (PROTOCOL 10.1).
+    """
     with _refuting():
         proof = decode_as(data, CheckpointProof)
         descriptor = proof.descriptor
         table = Table(descriptor, proof.accepts, ((),) * len(descriptor.members))
         epochs = prove_epochs(table, proof.epochs, verify)
         context = ChainContext(table.chain_id, read_table_params(descriptor)[0], verify)
-        if not (proof.header or proof.epochs):
-            return _checkpoint(proof, epochs, start_state(context, descriptor, proof.snapshot))
-        root = _certified_root(proof, epochs[-1], verify)
-        state = decode_snapshot(proof.snapshot, context)
-        if state.root != root or encode_snapshot(state) != proof.snapshot:
-            raise RefutedError("the snapshot is not the state after the block")
+        if proof.header:
+            header = _notarized_header(proof, epochs[-1], verify)
+            state = certified_state(proof.snapshot, context, header, epochs[-1])
+        elif proof.epochs:
+            change = decode_as(proof.epochs[-1], EpochChange)
+            header = decode_as(change.seal(epochs[-2]).header, Header)
+            state = certified_state(
+                proof.snapshot, context, header, epochs[-2], change.validator_keys
+            )
+        else:
+            state = signed_start(proof.snapshot, context, table)
         return _checkpoint(proof, epochs, state)
 
 
-def _certified_root(proof: CheckpointProof, epoch: TrustedEpoch, verify: Verify) -> bytes:
-    if not proof.header:
-        return decode_as(proof.epochs[-1], EpochChange).state_root
+def _notarized_header(proof: CheckpointProof, epoch: TrustedEpoch, verify: Verify) -> Header:
     header, kinds = decode_as(proof.header, Header), (VoteKind.NOTARIZE, VoteKind.FINALIZE)
     if not header.view:
         raise RefutedError("its block has view 0, which stands for the start of an epoch")
@@ -195,7 +200,7 @@ def _certified_root(proof: CheckpointProof, epoch: TrustedEpoch, verify: Verify)
         epoch.vote_verifier(verify), proof.certificate, kinds, header.view, block_hash(proof.header)
     ):
         raise RefutedError(f"block {header.height} is not notarized: {problem}")
-    return header.state_root
+    return header
 
 
 def _checkpoint(

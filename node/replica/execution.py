@@ -28,6 +28,7 @@ from node.game.session import CROWD_MS_MAX, SHORT_WINDOW_MS, GameSession, Phase
 from node.replica.batch_wait import BatchWait
 from node.replica.block_space import BlockSpace, RateLimit, is_full, rotation, select_actions
 from node.replica.inclusion import InclusionList
+from node.replica.key_binding import are_keys_proven
 from node.replica.membership import (
     MEMBER_OPERATIONS,
     Admit,
@@ -38,7 +39,6 @@ from node.replica.membership import (
     Removal,
     Remove,
     RemoveGuests,
-    is_key_proven,
     needs_one_approval,
     verify_join_request,
 )
@@ -577,8 +577,8 @@ class _Transition:
         self._member_operations[player] = count + 1
         identity, context = self.membership.members[player].identity, self._chain_context
         match operation:
-            case NextKeys() if not is_key_proven(
-                operation.consensus_key, operation.proof, identity, context.chain_id, context.verify
+            case NextKeys() if not are_keys_proven(
+                operation.keys, operation.proof, identity, context.chain_id, context.verify
             ):
                 return Receipt(ReceiptCode.KEYS_IN_USE)
             case Admit():
@@ -731,7 +731,11 @@ def find_offender(
     if epoch_validators is validators:
         return membership.validator_slots[offence.offender], offence.kind
     key = epoch_validators.keys[offence.offender]
-    [slot] = [i for i, member in enumerate(membership.members) if member.previous_key == key]
+    [slot] = [
+        slot
+        for slot, member in enumerate(membership.members)
+        if any(old.consensus_key == key for old in member.previous_keys)
+    ]
     return slot, offence.kind
 
 

@@ -23,9 +23,10 @@ from consensus.encoding import (
 )
 from node.game.options import Bit
 from node.game.params import CHIPS_MAX, PEOPLE_MAX, Chips, GameParams, decode_params
+from node.replica.key_binding import Binding, BoundKeys
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 18
+RULES_VERSION = 19
 """Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
 with different versions report the mismatch instead of diverging.
 """
@@ -54,12 +55,18 @@ ParamsBytes = Annotated[bytes, msgspec.Meta(max_length=16 << 10)]
 
 
 class MemberKeys(Record, frozen=True):
-    """A member's three public keys and nickname."""
+    """A member's three public keys, its nickname, and the binding of the keys (PROTOCOL 13.4)."""
 
     identity: Bytes32
     consensus_key: Bytes32
     dealing_key: Bytes32
     nickname: Text
+    binding: Binding = b""
+
+    @property
+    def keys(self) -> BoundKeys:
+        """The consensus and dealing keys, with their binding."""
+        return BoundKeys(self.consensus_key, self.dealing_key, self.binding)
 
 
 class Origin(Record, frozen=True):

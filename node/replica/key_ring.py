@@ -12,7 +12,8 @@ import msgspec
 from consensus.crypto.signing import Signer
 from consensus.protocol.effects import EpochKeysLogged, RequestEntropy
 from consensus.vss.keys import DiceKey
-from node.replica.membership import Member, NextKeys, prove_key
+from node.replica.key_binding import BoundKeys, bind_keys, prove_key
+from node.replica.membership import Member, NextKeys
 
 VOTE_SEED_BYTES, BOX_SECRET_BYTES = 32, 32
 """Bytes of entropy for one epoch's consensus key and dealing key."""
@@ -81,11 +82,11 @@ class KeyRing:
 
     def has_next_keys(self, member: Member) -> bool:
         """Return True if `member` has registered new keys, and this node has their private keys."""
-        key = member.next_consensus_key
+        key = member.next_keys.consensus_key
         return key != member.consensus_key and self.find(key) is not None
 
     def next_rotation_step(
-        self, member: Member, chain_id: bytes, epoch: int
+        self, member: Member, identity: Signer, chain_id: bytes, epoch: int
     ) -> NextKeys | RequestEntropy | None:
         """Return the next step toward registering this member's keys for the coming `epoch`.
 
@@ -105,9 +106,9 @@ class KeyRing:
                 return None
             self._entropy_epoch = epoch
             return RequestEntropy(VOTE_SEED_BYTES + BOX_SECRET_BYTES)
-        signer = keys.signer
-        proof = prove_key(signer, member.identity, chain_id)
-        return NextKeys(epoch, signer.public_key, keys.dice.public_key, proof)
+        public = keys.signer.public_key, keys.dice.public_key
+        bound = BoundKeys(*public, bind_keys(identity, *public))
+        return NextKeys(epoch, bound, prove_key(keys.signer, member.identity, chain_id))
 
     def prune(self, member: Member | None, epoch: int) -> int:
         """Discard obsolete keys, and return the oldest epoch whose keys must be kept.
@@ -116,7 +117,7 @@ class KeyRing:
         """
         if member is None:
             return 0
-        keys_in_use = (member.consensus_key, member.next_consensus_key)
+        keys_in_use = (member.consensus_key, member.next_keys.consensus_key)
         for key_epoch in sorted(self._keys)[1:]:  # The first keys have no record.
             if self._keys[key_epoch].signer.public_key in keys_in_use:
                 return key_epoch

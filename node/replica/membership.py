@@ -19,12 +19,10 @@ from consensus.crypto.signing import (
     Domain,
     KeyId,
     PublicKey,
-    Signer,
     Verify,
     is_acceptable_key,
     key_id,
     parse_envelope,
-    signed_bytes,
     verify_envelope,
 )
 from consensus.encoding import Bytes32, DecodeError, Digest, Record, Uint, decode_as, digest, encode
@@ -35,6 +33,7 @@ from node.game.params import GUESTS_MAX, PLAYERS_MAX, Chips, GameParams, JoinRul
 from node.game.receipts import DONE, Receipt, ReceiptCode
 from node.replica.genesis import Descriptor, Join, MemberKeys
 from node.replica.guest_budget import PARTY_GUESTS_MAX
+from node.replica.key_binding import BoundKeys, are_keys_proven
 from node.replica.names import TABLE_MARK, name_key, validate_name, validate_person_name
 
 TABLE_VALIDATORS_MAX = 64
@@ -94,6 +93,10 @@ class _RateLimit(NamedTuple):
     def charge(self, owed_ms: int, time_ms: int) -> int:
         return max(owed_ms, time_ms) + self.interval_ms
 
+    def is_reachable(self, owed_ms: int, time_ms: int) -> bool:
+        """Return True if requests up to block time `time_ms` can have led to `owed_ms`."""
+        return self.free_ms(owed_ms) <= time_ms + self.interval_ms
+
 
 MEMBER_VOTE_REQUESTS = _RateLimit(burst=6, interval_ms=60 * 60_000)
 """Rate limit on one member's requests to become a validator or to start a new epoch.
@@ -110,6 +113,7 @@ their individual limit allows cannot use it up.
 """
 
 Slot = Annotated[int, msgspec.Meta(ge=0, lt=PLAYERS_MAX)]
+OptionalKeys = Annotated[tuple[BoundKeys, ...], msgspec.Meta(max_length=1)]
 OptionalSlot = Annotated[tuple[Slot, ...], msgspec.Meta(max_length=1)]
 ValidatorSlots = Annotated[tuple[Slot, ...], msgspec.Meta(max_length=TABLE_VALIDATORS_MAX)]
 
@@ -143,27 +147,8 @@ class NextKeys(Record, frozen=True, tag=21):
     """
 
     epoch: Uint
-    consensus_key: Bytes32
-    dealing_key: Bytes32
+    keys: BoundKeys
     proof: Annotated[bytes, msgspec.Meta(min_length=SIGNATURE_BYTES, max_length=SIGNATURE_BYTES)]
-
-
-def key_proof_bytes(consensus_key: bytes, identity: bytes, chain_id: bytes) -> bytes:
-    """Return what a consensus key signs to show that it belongs to `identity` (PROTOCOL 13.4)."""
-    return signed_bytes(key_id(consensus_key), Domain.KEY_PROOF, chain_id, identity)
-
-
-def prove_key(consensus_key: Signer, identity: bytes, chain_id: bytes) -> bytes:
-    """Return the proof that `consensus_key` belongs to `identity` at a table or in a lobby."""
-    return consensus_key.sign(key_proof_bytes(consensus_key.public_key, identity, chain_id))
-
-
-def is_key_proven(
-    consensus_key: bytes, proof: bytes, identity: bytes, chain_id: bytes, verify: Verify
-) -> bool:
-    """Return True if `consensus_key` is valid, and `proof` is its result of `prove_key`."""
-    key, message = PublicKey(consensus_key), key_proof_bytes(consensus_key, identity, chain_id)
-    return len(proof) == SIGNATURE_BYTES and is_acceptable_key(key) and verify(key, message, proof)
 
 
 class SetVote(Record, frozen=True, tag=22):
@@ -271,12 +256,10 @@ class Member(Record, frozen=True):
     Attributes:
         identity: The permanent public key that signs the member's actions.
         nickname: The name shown to other players.
-        consensus_key: The public key that signs votes in this epoch.
-        dealing_key: The public key to which shares are encrypted in this epoch.
-        next_consensus_key: The consensus key from the next epoch on.
-        next_dealing_key: The dealing key from the next epoch on.
-        previous_key: The consensus key with which the member voted in the previous epoch, or empty.
-            It is kept so that offences from that epoch can still be proven.
+        keys: The member's keys in this epoch.
+        next_keys: Its keys from the next epoch on.
+        previous_keys: Its keys in the previous epoch, if it was a validator then. They are kept so
+            that offences from that epoch can still be proven.
         wants_vote: 1 if the member wants to be a validator.
         reported_absent: The slots in this validator's current `ReportAbsent`, in ascending order.
         dropped: 1 if the member was inactive when it left the validator set, and has not asked for
@@ -290,17 +273,15 @@ class Member(Record, frozen=True):
         opening_stack: The chips with which the member started at this table.
         replaces: The slot of the guest whose seat this member took over, if any.
         sponsor: For a guest, the slot of the validator that first approved it.
-        first_keys: The consensus and dealing keys with which the member joined, once it has
-            registered others. It has them again at a table that continues the game.
+        first_keys: The keys with which the member joined, once it has registered others. It has
+            them again at a table that continues the game.
     """
 
     identity: Bytes32
     nickname: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_BYTES_MAX)]
-    consensus_key: Bytes32
-    dealing_key: Bytes32
-    next_consensus_key: Bytes32
-    next_dealing_key: Bytes32
-    previous_key: Annotated[bytes, msgspec.Meta(max_length=32)] = b""
+    keys: BoundKeys
+    next_keys: BoundKeys
+    previous_keys: OptionalKeys = ()
     wants_vote: Bit = 1
     reported_absent: ValidatorSlots = ()
     dropped: Bit = 0
@@ -311,12 +292,30 @@ class Member(Record, frozen=True):
     opening_stack: Chips = 0
     replaces: OptionalSlot = ()
     sponsor: OptionalSlot = ()
-    first_keys: Annotated[tuple[tuple[Bytes32, Bytes32], ...], msgspec.Meta(max_length=1)] = ()
+    first_keys: OptionalKeys = ()
+
+    @property
+    def consensus_key(self) -> bytes:
+        """The public key that signs the member's votes in this epoch."""
+        return self.keys.consensus_key
+
+    @property
+    def dealing_key(self) -> bytes:
+        """The public key to which the member's shares are encrypted in this epoch."""
+        return self.keys.dealing_key
+
+    @property
+    def all_keys(self) -> tuple[BoundKeys, ...]:
+        """The member's current, next, previous and first keys, without repeats."""
+        listed = self.keys, self.next_keys, *self.previous_keys, *self.first_keys
+        return tuple(dict.fromkeys(listed))
 
     def as_founder(self) -> MemberKeys:
         """Return the member's name and the keys with which it joined."""
-        (keys,) = self.first_keys or ((self.consensus_key, self.dealing_key),)
-        return MemberKeys(self.identity, *keys, self.nickname)
+        (keys,) = self.first_keys or (self.keys,)
+        return MemberKeys(
+            self.identity, keys.consensus_key, keys.dealing_key, self.nickname, keys.binding
+        )
 
     @property
     def is_table(self) -> bool:
@@ -329,18 +328,10 @@ class Member(Record, frozen=True):
         return bool(self.guest and self.removed)
 
 
-def new_member(
-    identity: bytes,
-    nickname: str,
-    consensus_key: bytes,
-    dealing_key: bytes,
-    *,
-    votes: bool,
-    stack: int = 0,
-) -> Member:
+def new_member(member: MemberKeys, *, votes: bool, stack: int = 0) -> Member:
     """Return the record of a new member, with the same keys for this epoch and the next."""
-    keys = consensus_key, dealing_key
-    return Member(identity, nickname, *keys, *keys, wants_vote=int(votes), opening_stack=stack)
+    person, keys = (member.identity, member.nickname), member.keys
+    return Member(*person, keys, keys, wants_vote=int(votes), opening_stack=stack)
 
 
 @lru_cache(maxsize=4 * HALL_REQUESTS_MAX)  # Each approval by id searches the pending requests.
@@ -362,14 +353,7 @@ def needs_one_approval(applicant: Member, params: GameParams) -> bool:
 def genesis_members(descriptor: Descriptor) -> tuple[Member, ...]:
     """Return the records of a table's genesis members, in slot order."""
     return tuple(
-        new_member(
-            member.identity,
-            member.nickname,
-            member.consensus_key,
-            member.dealing_key,
-            votes=slot in descriptor.validators,
-            stack=descriptor.stacks[slot],
-        )
+        new_member(member, votes=slot in descriptor.validators, stack=descriptor.stacks[slot])
         for slot, member in enumerate(descriptor.members)
     )
 
@@ -389,23 +373,21 @@ class Approval(Record, frozen=True):
     time_ms: Uint
 
 
-class _EpochLeaf(Record, frozen=True):
+class EpochLeaf(Record, frozen=True):
     """The last leaf of the members tree: the epoch, its validators and pending join requests.
 
     `start_ms` is the block time at which the epoch started. `vote_owed_ms` is the state of
-    `TABLE_VOTE_REQUESTS`, which limits how often members may ask to become validators. The table
-    ends if it has fewer validators than `validators_min`. `must_end` is 1 once a majority has
-    approved `EndGame` or the game is over, and `ended` is 1 after the table's last block.
-    `must_renew` is 1 once a validator has asked for a new epoch. `hall` is 1 if the table seats
-    more than `PARTY_GUESTS_MAX` guests.
+    `TABLE_VOTE_REQUESTS`, which limits how often members may ask to become validators. `must_end`
+    is 1 once a majority has approved `EndGame` or the game is over, and `ended` is 1 after the
+    table's last block. `must_renew` is 1 once a validator has asked for a new epoch. `hall` is 1 if
+    the table seats more than `PARTY_GUESTS_MAX` guests.
     """
 
     epoch: Uint
     start_ms: Uint
-    validator_slots: tuple[Slot, ...]
+    validator_slots: ValidatorSlots
     join_requests: tuple[JoinRequest, ...]
     vote_owed_ms: Uint
-    validators_min: Uint
     approvals: tuple[Approval, ...] = ()
     locked: Bit = 0
     must_end: Bit = 0
@@ -418,7 +400,7 @@ class Membership(msgspec.Struct, eq=False):
     """The replicated list of members, validators and pending join requests.
 
     Create one with `genesis`, `from_leaves` or `fork`. A method that refuses an operation leaves
-    the membership unchanged. The fields that concern the epoch are described in `_EpochLeaf`, the
+    the membership unchanged. The fields that concern the epoch are described in `EpochLeaf`, the
     record in which they are stored.
     """
 
@@ -430,7 +412,6 @@ class Membership(msgspec.Struct, eq=False):
     """The slots of all members that are not guests."""
     validator_slots: tuple[int, ...]
     """The slots of this epoch's validators, sorted by consensus key."""
-    _validators_min: int
     removed_guests: tuple[int, ...] = ()
     """The slots of the guests that were removed, except by the restoring of their seats."""
     epoch: int = 0
@@ -466,11 +447,10 @@ class Membership(msgspec.Struct, eq=False):
         slots = {key_id(member.identity): slot for slot, member in enumerate(members)}
         names = {name_key(m.nickname): slot for slot, m in enumerate(members) if not m.removed}
         computers = tuple(slot for slot, member in enumerate(members) if not member.guest)
-        validators_min = min(VALIDATORS_MIN, len(ordered))
         restored = {slot: None for member in members for slot in member.replaces}
         gone = (slot for slot, member in enumerate(members) if member.removed and member.guest)
         removed = tuple(slot for slot in gone if slot not in restored)
-        return cls(tuple(members), slots, names, computers, tuple(ordered), validators_min, removed)
+        return cls(tuple(members), slots, names, computers, tuple(ordered), removed)
 
     @classmethod
     def from_leaves(cls, leaves: Sequence[bytes]) -> "Membership":
@@ -479,7 +459,7 @@ class Membership(msgspec.Struct, eq=False):
             raise DecodeError("the members tree has no leaves")
         *members, epoch_leaf = leaves
         records = [decode_as(leaf, Member) for leaf in members]
-        epoch = decode_as(epoch_leaf, _EpochLeaf)
+        epoch = decode_as(epoch_leaf, EpochLeaf)
         for record in records:
             if problem := validate_name("nickname", record.nickname):
                 raise DecodeError(problem)
@@ -490,7 +470,7 @@ class Membership(msgspec.Struct, eq=False):
         state: Membership = cls.genesis(records, slots)
         state.epoch, state.start_ms = epoch.epoch, epoch.start_ms
         state.join_requests, state.approvals = epoch.join_requests, epoch.approvals
-        state._vote_owed_ms, state._validators_min = epoch.vote_owed_ms, epoch.validators_min
+        state._vote_owed_ms = epoch.vote_owed_ms
         state._must_end, state._must_renew = bool(epoch.must_end), bool(epoch.must_renew)
         state.is_locked, state.has_ended = bool(epoch.locked), bool(epoch.ended)
         state.is_hall = bool(epoch.hall)
@@ -510,13 +490,10 @@ class Membership(msgspec.Struct, eq=False):
         """
         members = []
         for slot, old in enumerate(self.members):
-            keys, is_absent = old.as_founder(), slot not in founders
+            is_absent = slot not in founders
             is_removed = bool(old.removed) or key_id(old.identity) in barred
             votes = bool(old.wants_vote) and not is_removed if is_absent else slot in voters
-            member = new_member(
-                old.identity, old.nickname, keys.consensus_key, keys.dealing_key, votes=votes,
-                stack=old.opening_stack,
-            )  # fmt: skip
+            member = new_member(old.as_founder(), votes=votes, stack=old.opening_stack)
             member = msgspec.structs.replace(
                 member, dropped=int(is_absent and votes), removed=int(is_removed),
                 offence=old.offence, guest=old.guest, replaces=old.replaces, sponsor=old.sponsor,
@@ -529,20 +506,21 @@ class Membership(msgspec.Struct, eq=False):
 
     def leaves(self) -> tuple[bytes, ...]:
         """Return the leaves of the members tree: one per member, then the epoch leaf."""
-        return (*map(encode, self.members), encode(self._epoch_leaf()))
+        return (*map(encode, self.members), encode(self.epoch_leaf()))
 
-    def _epoch_leaf(self) -> _EpochLeaf:
-        return _EpochLeaf(
+    def epoch_leaf(self) -> EpochLeaf:
+        """Return the record of all that belongs to no single member."""
+        return EpochLeaf(
             self.epoch, self.start_ms, self.validator_slots, self.join_requests, self._vote_owed_ms,
-            self._validators_min, self.approvals, int(self.is_locked), int(self._must_end),
-            int(self.has_ended), int(self._must_renew), int(self.is_hall),
+            self.approvals, int(self.is_locked), int(self._must_end), int(self.has_ended),
+            int(self._must_renew), int(self.is_hall),
         )  # fmt: skip
 
     def root(self) -> Digest:
         """Return the Merkle root of the members tree."""
         if self._root is None:
             hashed, tree = self._hashed
-            pairs = enumerate(zip_longest((*self.members, self._epoch_leaf()), hashed))
+            pairs = enumerate(zip_longest((*self.members, self.epoch_leaf()), hashed))
             tree = tree.updated(
                 {index: encode(new) for index, (new, old) in pairs if new is not old}
             )
@@ -592,7 +570,7 @@ class Membership(msgspec.Struct, eq=False):
 
     def previous_validators(self) -> Validators | None:
         """Return the previous epoch's validator set, to verify evidence, or None in epoch 0."""
-        keys = sorted(m.previous_key for m in self.members if m.previous_key)
+        keys = sorted(old.consensus_key for member in self.members for old in member.previous_keys)
         if not keys:
             return None
         return Validators(tuple(map(PublicKey, keys)), Digest(bytes(32)))
@@ -603,7 +581,7 @@ class Membership(msgspec.Struct, eq=False):
         """Apply a membership operation by the member in `slot` at block time `time_ms`.
 
         `Admit` and a `Removal` also change the game, and go through `approve` and `approve_motion`.
-        The caller checks `NextKeys` with `is_key_proven`.
+        The caller checks `NextKeys` with `are_keys_proven`.
         """
         member = self.members[slot]
         match operation:
@@ -683,19 +661,14 @@ class Membership(msgspec.Struct, eq=False):
             return member_ms
         return max(member_ms, TABLE_VOTE_REQUESTS.free_ms(self._vote_owed_ms))
 
-    def _register_keys(self, slot: int, member: Member, keys: NextKeys) -> Receipt:
-        if keys.epoch != self.epoch + 1:
-            return Receipt(ReceiptCode.KEYS_FOR_WRONG_EPOCH, (keys.epoch, self.epoch + 1))
-        if not self._is_key_unused(keys.consensus_key):
+    def _register_keys(self, slot: int, member: Member, operation: NextKeys) -> Receipt:
+        if operation.epoch != self.epoch + 1:
+            return Receipt(ReceiptCode.KEYS_FOR_WRONG_EPOCH, (operation.epoch, self.epoch + 1))
+        if not self._is_key_unused(operation.keys.consensus_key):
             return Receipt(ReceiptCode.KEYS_IN_USE)
+        first_keys = member.first_keys or (member.keys,)
         self._replace(
-            slot,
-            msgspec.structs.replace(
-                member,
-                next_consensus_key=keys.consensus_key,
-                next_dealing_key=keys.dealing_key,
-                first_keys=member.first_keys or ((member.consensus_key, member.dealing_key),),
-            ),
+            slot, msgspec.structs.replace(member, next_keys=operation.keys, first_keys=first_keys)
         )
         return DONE
 
@@ -703,17 +676,8 @@ class Membership(msgspec.Struct, eq=False):
         kid = key_id(consensus_key)
         # A guest has not proven its consensus key, which may be a copy of someone else's.
         computers = (self.members[slot] for slot in self.computer_slots)
-        keys = (
-            k
-            for m in computers
-            for k in (
-                m.consensus_key,
-                m.next_consensus_key,
-                m.previous_key,
-                m.as_founder().consensus_key,
-            )
-        )
-        return self.slot_of(kid) is None and all(key_id(key) != kid for key in keys if key)
+        used = (keys.consensus_key for computer in computers for keys in computer.all_keys)
+        return self.slot_of(kid) is None and kid not in map(key_id, used)
 
     def approve(self, slot: int, applicant: Member, *, is_enough: bool = False) -> int | Receipt:
         """Record a validator's approval of a verified join request (see `approvals_needed`).
@@ -736,7 +700,6 @@ class Membership(msgspec.Struct, eq=False):
         request = pending.pop(applicant, JoinRequest(applicant, ()))
         approvers = tuple(dict.fromkeys((*request.approvers, slot)))
         self._root = None
-        # Even a repeated approval can suffice, if validators have left since the first one.
         if is_enough or sum(map(self.may_approve, approvers)) >= self.approvals_needed(applicant):
             # Requests with the same name or key can no longer be approved.
             self.join_requests = tuple(
@@ -958,11 +921,10 @@ class Membership(msgspec.Struct, eq=False):
         """Store which other validators the member in `slot` reports as absent.
 
         Only the f lowest of `slots` are kept, where f is the number of faults tolerated, because a
-        validator that can reach a quorum is missing at most f others. A report from a member that
-        is not a validator is stored as empty.
+        validator that can reach a quorum is missing at most f others.
         """
         validators = self.validator_slots
-        limit = faults_tolerated(len(validators)) if slot in validators else 0
+        limit = faults_tolerated(len(validators))
         absent = sorted(other for other in validators if other in slots and other != slot)
         member = self.members[slot]
         self._replace(slot, msgspec.structs.replace(member, reported_absent=tuple(absent[:limit])))
@@ -1021,7 +983,8 @@ class Membership(msgspec.Struct, eq=False):
             max(1, faults_tolerated(len(remaining))), max(TABLE_VALIDATORS_MAX - len(remaining), 0)
         )
         next_slots = tuple(sorted((*remaining, *candidates[:openings])))
-        return next_slots if remaining and len(next_slots) >= self._validators_min else ()
+        needed = min(VALIDATORS_MIN, len(self.validator_slots))
+        return next_slots if remaining and len(next_slots) >= needed else ()
 
     def _is_candidate(self, slot: int) -> bool:
         """Return True if the member is a follower that is waiting to become a validator."""
@@ -1079,10 +1042,9 @@ class Membership(msgspec.Struct, eq=False):
     def seal(self, time_ms: int) -> None:
         """Start the next epoch: install its validators and keys.
 
-        A member that is no longer a validator loses its approvals of join requests and motions.
-        Reports of absence by it or about it are discarded too. If the table is ending, all
-        approvals are discarded. The validators then stay the same, so that the table's end can be
-        proven like any other epoch change.
+        All approvals and reports of absence are discarded, because the next validators could not
+        tell whether this epoch's quorum has invented them. If the table is ending, the validators
+        stay the same, so that the table's end can be proven like any other epoch change.
         """
         previous_slots = self.validator_slots
         self.has_ended = self.is_ending
@@ -1092,9 +1054,9 @@ class Membership(msgspec.Struct, eq=False):
             if member.guest
             else msgspec.structs.replace(
                 member,
-                previous_key=member.consensus_key if slot in previous_slots else b"",
-                consensus_key=member.next_consensus_key,
-                dealing_key=member.next_dealing_key,
+                previous_keys=(member.keys,) if slot in previous_slots else (),
+                keys=member.next_keys,
+                reported_absent=(),
                 dropped=int(slot not in next_slots and self.is_inactive(slot)),
             )
             for slot, member in enumerate(self.members)
@@ -1104,18 +1066,8 @@ class Membership(msgspec.Struct, eq=False):
         self.validator_slots = tuple(
             sorted(next_slots, key=lambda slot: members[slot].consensus_key)
         )
-        self._validators_min = max(self._validators_min, min(VALIDATORS_MIN, len(next_slots)))
         self._must_renew = False
-        for slot in previous_slots:
-            self._report_absent(slot, members[slot].reported_absent)
-        requests = [
-            JoinRequest(request.member, tuple(filter(self.may_approve, request.approvers)))
-            for request in self.join_requests
-        ]
-        self.join_requests = tuple(request for request in requests if request.approvers)
-        self.approvals = self._valid_approvals(time_ms)
-        if self.has_ended:
-            self.join_requests = self.approvals = ()
+        self.join_requests = self.approvals = ()
         self._root = None
 
 
@@ -1186,8 +1138,8 @@ def verify_join_request(envelope: bytes, chain_id: bytes, verify: Verify) -> Mem
         or not verify_envelope(verify, key, Domain.JOIN, chain_id, parsed)
     ):
         return None
-    keys = member_keys.consensus_key, member_keys.dealing_key
-    if not (join.guest or is_key_proven(keys[0], join.proof, key, chain_id, verify)):
+    if join.guest:
+        member_keys = msgspec.structs.replace(member_keys, binding=b"")
+    elif not are_keys_proven(member_keys.keys, join.proof, key, chain_id, verify):
         return None
-    applicant = new_member(key, member_keys.nickname, *keys, votes=False)
-    return msgspec.structs.replace(applicant, guest=join.guest)
+    return msgspec.structs.replace(new_member(member_keys, votes=False), guest=join.guest)

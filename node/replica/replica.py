@@ -11,6 +11,7 @@
 - `EarlyDice` reports the dice of a roll before it is settled.
 - `TableTimers` submits operations when game timers expire.
 - `AbsenceWatch` reports the validators that this node has lost contact with.
+- `OwnApprovals` repeats the player's approvals of motions in a new epoch.
 
 The runtime performs the effects with sockets and a disk, and the simulator with an event queue.
 Both use only this module's interface. Each input produces at most one `Persist` effect, which
@@ -81,6 +82,7 @@ from node.replica.loss_limit import LossLimit
 from node.replica.membership import Member, Membership, RenewEpoch, SetVote
 from node.replica.mempool import Action, AnyOperation, Mempool, gossip_frames
 from node.replica.outbox import Outbox
+from node.replica.own_approvals import OwnApprovals
 from node.replica.peer_budget import PeerBudget, Stopwatch
 from node.replica.rebroadcast import Rebroadcaster
 from node.replica.state import (
@@ -204,6 +206,7 @@ class Replica:
         self._rebroadcaster = Rebroadcaster(self._mempool)
         self._timers = TableTimers()
         self._absence = AbsenceWatch()
+        self._approvals = OwnApprovals()
         self.early_dice = EarlyDice()
         """The dice that this node has reconstructed for rolls that are not settled yet."""
         self.linked: dict[int, bool] = {}
@@ -311,6 +314,8 @@ class Replica:
         """
         time_ms = max(self.engine.timing.table_clock(now), self._tip.time_ms + 1)
         self._effects += self._outbox.submit(batch, self.player, self._tip, time_ms)
+        if self.is_validator:
+            self._approvals.note((submission.operation for submission in batch), time_ms)
         return self._step(now)
 
     def forward(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
@@ -366,6 +371,11 @@ class Replica:
         return [step for _, step in sorted(self._transfer.server.epoch_changes.items())]
 
     @property
+    def is_record_false(self) -> bool:
+        """True if this node has halted because the validators have certified a false state."""
+        return bool(self._transfer.falsehood)
+
+    @property
     def is_validator(self) -> bool:
         """True if this node votes in the current epoch."""
         return self._epoch.is_validator
@@ -377,7 +387,7 @@ class Replica:
         """
         final, sync = self.final, self._transfer.sync
         return ReplicaStatus(
-            halted=self.engine.halted,
+            halted=self.engine.halted or self._transfer.falsehood,
             disabled_reason=self.engine.sign_guard.disabled_reason,
             floor=self.engine.sign_guard.floor,
             lacks_key=self.player in final.membership.validator_slots and not self.is_validator,
@@ -542,7 +552,7 @@ class Replica:
 
     def _step(self, now: Now) -> list[ReplicaEffect]:
         """Advance all components until none has work left, and return the ordered effects."""
-        if self._transfer.is_complete or self._has_nothing_to_do(now):
+        if self._transfer.is_over or self._has_nothing_to_do(now):
             # The only input may have been a postponed frame, which still needs a deadline.
             self.deadline_ms = earliest(self.deadline_ms, self.budget.deadline_ms)
             return []
@@ -564,9 +574,9 @@ class Replica:
     def _advance_state_sync(self, now: Now) -> None:
         # The player may never have agreed to the validators of a table that continues a game.
         limit = self.loss_limit if self.setup.start else lambda: None
-        self._collect(self._transfer.advance(self.final.height, now, limit), now)
+        self._collect(self._transfer.advance(self.final, now, limit), now)
         sync, guard = self._transfer.sync, self.engine.sign_guard
-        if sync is not None and sync.block is not None:
+        if sync is not None and sync.block is not None and self._transfer.is_complete:
             header = sync.block.header
             epoch = header.epoch + (header.flags == BlockFlag.SEAL)
             if epoch > self._epoch.number and (guard.floor != 0 or guard.disabled_reason):
@@ -746,6 +756,9 @@ class Replica:
         self._epoch.start(now, self.linked)
         if state.membership.has_ended:
             self._effects += self._outbox.refuse_all()
+        for motion in self._approvals.to_repeat(state.membership, self.player, state.time_ms):
+            if motion not in self.pending:
+                self._outbox.submit_internal(motion)
         self._send_pending(None, now)
 
     def _trusted_epoch(self) -> TrustedEpoch:
@@ -792,7 +805,7 @@ class Replica:
             return None
         member = membership.members[player]
         has_next_keys = self._keys.has_next_keys(member)
-        has_lost_next_keys = member.next_consensus_key != member.consensus_key and not has_next_keys
+        has_lost_next_keys = member.next_keys != member.keys and not has_next_keys
         request: SetVote | RenewEpoch | None
         if player not in membership.validator_slots:
             request = SetVote(1) if membership.is_inactive(player) else None
@@ -827,7 +840,7 @@ class Replica:
         keys = None
         if not tip.is_sealed:  # Otherwise the action is too late for the next epoch's keys.
             keys = self._keys.next_rotation_step(
-                member, self.setup.chain_id, self._epoch.number + 1
+                member, self.setup.identity, self.setup.chain_id, self._epoch.number + 1
             )
         if isinstance(keys, RequestEntropy):
             self._effects.append(keys)

@@ -6,6 +6,9 @@ block's header commits to every leaf of the state. One honest peer is therefore 
 from any peers can be combined. The node executes and displays nothing from the snapshot until all
 of it is verified. Verified responses are stored, so a restarted node resumes the download.
 
+The validators can certify any state, so it must also pass the checks of `state_check.py`. If it
+fails one, the node halts. The stored responses then stay as proof, and halt it again at each start.
+
 The download runs in rounds. In a round, each linked peer gets one turn, in which it serves the rest
 of the current snapshot or else offers a different snapshot. A turn has a fixed length, so a faulty
 or slow peer wastes at most one turn per round. Consensus is paused only for a snapshot that is
@@ -14,6 +17,7 @@ proven to be far ahead, and runs again between rounds.
 
 from collections import deque
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from functools import cached_property
 
 import msgspec
@@ -26,6 +30,7 @@ from consensus.protocol.effects import (
     FetchedLogged,
     FetchEnded,
     FinalLogged,
+    Halt,
     LogRecord,
     Now,
     Persist,
@@ -59,12 +64,14 @@ from node.replica.epoch_change import EpochChange, verify_epoch_change
 from node.replica.loss_limit import LossLimit
 from node.replica.state import (
     ChainContext,
+    ChainState,
     Snapshot,
     StateRoots,
     chain_digest,
     decode_chain_leaf,
     decode_snapshot,
 )
+from node.replica.state_check import check_certified, check_descent
 
 SYNC_LAG_BLOCKS = 2_000
 """Number of blocks by which a node must be behind to start state sync. This is two snapshot
@@ -259,11 +266,16 @@ class StateServer:
 
 
 class _Target(msgspec.Struct, frozen=True):
-    """The final block whose state is being downloaded."""
+    """The final block whose state is being downloaded.
+
+    `epoch` is the block's own. If the block is a seal, `next_keys` are the validators after it.
+    """
 
     hash: bytes
     header: Header
     proof: FinalHeader
+    epoch: TrustedEpoch
+    next_keys: tuple[bytes, ...] | None = None
 
 
 class StateSync:
@@ -305,12 +317,13 @@ class StateSync:
         self.has_given_up = False
         """True once state sync is abandoned because no peer offered a snapshot far ahead."""
         self._seals: list[SealLogged] = []
-        self._seal: FinalHeader | None = None  # from the last verified epoch change
+        self._seal: _Target | None = None  # from the last verified epoch change
         self._parts = 0
         self._new_records: list[LogRecord] = []
         self._target: _Target | None = None
         self._trees: list[list[bytes]] = []
         self._pending_trees: deque[int] = deque()
+        self._seats_roots: dict[int, bytes] = {}  # by tree number
         self.block: Block | None = None
         """The block to which the downloaded state belongs. None until the download is complete."""
 
@@ -330,6 +343,8 @@ class StateSync:
         Return True if they are valid and identify the snapshot to download. Otherwise the caller
         must discard this object.
         """
+        if any(record.message.startswith(bytes((FrameType.BLOCKS,))) for record in fetched):
+            self.lag_blocks = 0  # These prove a false state, however near it is.
         for record in sorted(fetched, key=lambda record: record.part):
             parts = self._parts
             try:
@@ -341,6 +356,8 @@ class StateSync:
                     is_accepted = not self._apply_anchor(message)
                 case StateChunk():
                     is_accepted = not self._on_chunk(message) and self._parts > parts
+                case Blocks():
+                    is_accepted = not self._on_blocks(message) and self.block is not None
                 case _:
                     is_accepted = False
             if not is_accepted:
@@ -481,14 +498,15 @@ class StateSync:
                 verified = verify_epoch_change(self._trusted, change, self._chain_context.verify)
                 if isinstance(verified, str):
                     return f"anchor has an invalid epoch change proof: {verified}"
-                epoch = self._trusted.epoch
-                self._trusted, self._seal = verified
+                ended, (self._trusted, seal) = self._trusted, verified
+                header = decode_as(seal.header, Header)
+                self._seal = _Target(self._trusted.hash, header, seal, ended, change.validator_keys)
                 self._seals.append(
                     SealLogged(
-                        epoch=epoch,
+                        epoch=ended.epoch,
                         height=self._trusted.height,
                         hash=self._trusted.hash,
-                        certificate=self._seal.certificate,
+                        certificate=seal.certificate,
                         step=data,
                     )
                 )
@@ -520,13 +538,14 @@ class StateSync:
                 return f"anchor has an invalid finality proof: {header}"
             if header.flags == BlockFlag.SEAL:
                 return "anchor offers a seal without its epoch change proof"
+            target = _Target(block_hash(proof.header), header, proof, self._trusted)
         elif self._seal is not None:
-            header, proof = decode_as(self._seal.header, Header), self._seal
+            target = self._seal
         else:
             return ""  # the anchor is the seal from which this node's epoch started
-        if anchor_hash != block_hash(proof.header):
+        if anchor_hash != target.hash:
             return "anchor hash does not match its finality proof"
-        if not self._is_far_ahead(header.height):
+        if not self._is_far_ahead(target.header.height):
             return ""
         self.is_syncing = self._is_downloading = True
         if self._target is not None:
@@ -534,8 +553,8 @@ class StateSync:
                 return ""
             # Even an older snapshot replaces the target, which may be served by no honest peer.
             self._new_records = [FetchEnded()]
-        self._target = _Target(anchor_hash, header, proof)
-        self._trees = [[] for _ in range(SEATS)]
+        self._target = target
+        self._trees, self._seats_roots = [[] for _ in range(SEATS)], {}
         self._pending_trees = deque(range(SEATS))
         self._parts = 0
         changes = (Anchor(seal.epoch, (seal.step,), _NO_BLOCK, b"") for seal in self._seals)
@@ -571,7 +590,7 @@ class StateSync:
             if not is_leaf or chain_digest(chunk.leaves[0]) != chunk.roots[CHAIN]:
                 return "chunk has an invalid chain leaf"
             return ""
-        root = chunk.roots[chunk.tree] if chunk.tree < SEATS else self._seats_root(chunk.tree)
+        root = chunk.roots[chunk.tree] if chunk.tree < SEATS else self._seats_roots[chunk.tree]
         if not chunk.leaves:
             return "" if root == EMPTY_ROOT and not chunk.count else "chunk has no leaves"
         if len(chunk.leaves) != len(chunk.paths):
@@ -581,18 +600,17 @@ class StateSync:
                 return f"leaf {chunk.first + index} of the chunk is not in tree {chunk.tree}"
         return ""
 
-    def _seats_root(self, tree: int) -> bytes:
-        return seats_root_of(self._trees[SESSIONS][tree - SEATS])
-
     def _add_seats(self) -> None:
         """Queue the download of the Merkle tree of player seats for each open game session.
 
         An unused session slot has an empty leaf in the sessions tree, and no seats to download.
+        Neither has a malformed leaf, which `state` finds.
         """
-        for slot, leaf in enumerate(self._trees[SESSIONS]):
+        for tree, leaf in enumerate(self._trees[SESSIONS], SEATS):
             self._trees.append([])
-            if leaf:
-                self._pending_trees.append(SEATS + slot)
+            with suppress(DecodeError):
+                self._seats_roots[tree] = seats_root_of(leaf)
+                self._pending_trees.append(tree)
 
     def _on_blocks(self, response: Blocks) -> str:
         """Verify and keep the block that the snapshot belongs to. Return an error message or "".
@@ -618,21 +636,35 @@ class StateSync:
         self.block = block
         return ""
 
-    def is_acceptable(self, limit: LossLimit | None) -> bool:
-        """Return True if the downloaded state is well formed, and keeps the player's `limit`."""
-        assert self._target is not None, "the download is complete"
+    def state(self, known: ChainState) -> ChainState | str:
+        """Return the downloaded state, or what is false about it (PROTOCOL 10.1).
+
+        `known` is this node's final state. Every leaf has been verified against the header, so no
+        single peer can have caused a failure.
+        """
+        target = self._target
+        assert target is not None, "the download is complete"
         try:
             snapshot = encode(trees_to_snapshot(self._trees))
             state = decode_snapshot(snapshot, self._chain_context, is_trusted=True)
-        except DecodeError:
-            return False
-        is_within_limit = limit is None or limit.allows(state)
-        return is_within_limit and state.root == self._target.header.state_root
+        except DecodeError as error:
+            return f"the state is malformed: {error}"
+        if state.root != target.header.state_root:
+            return "the state is not in its canonical form"
+        problem = check_certified(state, target.header, target.epoch, target.next_keys)
+        return problem or check_descent(state, known) or state
+
+    def block_record(self) -> FetchedLogged:
+        """Return the record with which the stored responses make up the complete download."""
+        assert self.block is not None, "the download is complete"
+        stored = self.block.to_record()
+        response = Blocks(stored.hash, ((stored.header, stored.body),), ())
+        return FetchedLogged(part=self._parts, message=frame(FrameType.BLOCKS, response))
 
     def records(self) -> tuple[LogRecord, ...]:
         """Return the journal records that make the downloaded state the new starting point.
 
-        Call this only once the download is complete, which sets `block`, and `is_acceptable`.
+        Call this only once the download is complete, which sets `block`, and `state` has passed.
         """
         target, block = self._target, self.block
         assert target is not None, "records() requires a target"
@@ -672,11 +704,13 @@ class StateTransfer:
         self.sync: StateSync | None = None
         self._linked = linked
         self._lag_blocks = SYNC_LAG_BLOCKS
-        self._has_refused = False  # A certified state was unacceptable, so only blocks count.
+        self._has_refused = False  # A state exceeded the loss limit, so only blocks count.
         self.claimed_height = 0
         """The greatest final height that a peer has reported since the last `begin`."""
         self.is_complete = False
         """True once the downloaded state is in the journal. The replica must then be recreated."""
+        self.falsehood = ""
+        """What is false about a state that the validators have certified, or ""."""
 
     @property
     def is_syncing(self) -> bool:
@@ -684,9 +718,14 @@ class StateTransfer:
         return self.sync is not None and self.sync.is_syncing
 
     @property
+    def is_over(self) -> bool:
+        """True once the replica must take no further step, because a download has ended it."""
+        return self.is_complete or bool(self.falsehood)
+
+    @property
     def deadline_ms(self) -> int | None:
         """Monotonic time at which `advance` must be called, or None."""
-        return None if self.sync is None or self.is_complete else self.sync.deadline_ms
+        return None if self.sync is None or self.is_over else self.sync.deadline_ms
 
     def resume(self, trusted: TrustedEpoch) -> list[ReplicaEffect]:
         """Resume a snapshot download that a restart interrupted.
@@ -735,32 +774,43 @@ class StateTransfer:
             self.sync.on_peer_up(peer)
 
     def advance(
-        self, height: int, now: Now, limit: Callable[[], LossLimit | None]
+        self, final: ChainState, now: Now, limit: Callable[[], LossLimit | None]
     ) -> list[ReplicaEffect]:
         """Advance state sync by one step, and return the resulting effects.
 
         The step sends the next request, or ends the sync if it is complete or has given up.
-        `height` is the height of this node's newest final block. A state beyond `limit` is dropped.
+        `final` is this node's final state. A state beyond `limit` is dropped.
         """
-        sync = self.sync
+        sync, height = self.sync, final.height
         if sync is None:
             return []
         assert height == sync.base or not sync.is_syncing, "a block was finalized during state sync"
         sync.base = height
         records, effects = sync.pop_records(), list[ReplicaEffect]()
-        if sync.block is not None and not sync.is_acceptable(limit()):
-            self.sync, self._has_refused = None, True
-            records.append(FetchEnded())
-        elif sync.block is not None:
-            records += sync.records()
-            effects.append(StateSyncCompleted(sync.block.header.height))
-            self.is_complete = True
+        if sync.block is not None:
+            last_records, effects = self._finish(sync, final, limit())
+            records += last_records
         elif (request := sync.next_request(now.mono_ms)) is not None:
             effects.append(Send(PeerId(request[0]), request[1]))
         elif sync.has_given_up:
             self.sync = None
             records.append(FetchEnded())
         return [Persist(tuple(records)), *effects] if records else effects
+
+    def _finish(
+        self, sync: StateSync, final: ChainState, limit: LossLimit | None
+    ) -> tuple[Sequence[LogRecord], list[ReplicaEffect]]:
+        """Decide on a complete download, and return the records to store and the effects."""
+        match sync.state(final):
+            case str(falsehood):
+                self.falsehood = f"the certified state of block {sync.height} is false: {falsehood}"
+                return (sync.block_record(),), [Halt(self.falsehood)]
+            case ChainState() as state if limit is None or limit.allows(state):
+                self.is_complete = True
+                return sync.records(), [StateSyncCompleted(sync.height)]
+            case _:
+                self.sync, self._has_refused = None, True
+                return (FetchEnded(),), []
 
     def on_response(
         self, sender: int, message: Anchor | StateChunk | Blocks, height: int

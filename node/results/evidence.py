@@ -30,6 +30,7 @@ from consensus.vss.dealing import DealHeader, HeldShares, verify_plaintext
 from consensus.vss.reveal import RevealPayload
 from node.game.receipts import RollResult
 from node.game.session import Phase
+from node.proofs.certified_state import certified_state, signed_start
 from node.proofs.replay import MissingError, RefutedError, prove_epochs, read_table_params
 from node.replica.carry import settle_rolls
 from node.replica.genesis import Descriptor
@@ -37,9 +38,7 @@ from node.replica.state import (
     BlockPosition,
     ChainContext,
     ChainState,
-    decode_snapshot,
     encode_snapshot,
-    start_state,
 )
 from node.results.summary import Result, result_at
 from node.storage.table_file import Table
@@ -185,21 +184,14 @@ def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> P
     if not evidence.block:
         if evidence.epochs:
             raise RefutedError("it has an epoch change, but no block")
-        state = start_state(context, descriptor, evidence.snapshot)
-        if state.height != descriptor.start_height or state.closed:
-            raise RefutedError("its start has another height than its origin, or a pending roll")
+        state = signed_start(evidence.snapshot, context, table)
         _limit_work(state)
         return ProvedState(evidence, state, ())
     [block] = evidence.block
     header = check_final(epochs[-1], block, verify_votes)
     if isinstance(header, str):
         raise RefutedError(header)
-    state = decode_snapshot(evidence.snapshot, context)
-    # Encoding the state again finds bytes that the root does not cover.
-    if state.root != header.state_root or encode_snapshot(state) != evidence.snapshot:
-        raise RefutedError(f"the snapshot is not the state after block {header.height}")
-    if state.height != header.height:
-        raise RefutedError(f"the state of block {header.height} has height {state.height}")
+    state = certified_state(evidence.snapshot, context, header, epochs[-1])
     _limit_work(state)
     seals: list[bytes] = [epoch.hash for epoch in epochs[1:]]
     if header.flags == BlockFlag.SEAL:

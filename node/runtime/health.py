@@ -2,6 +2,7 @@
 
 from node.replica.replica import Replica
 from node.runtime.events import ClockChanged, EventDispatcher, VotingChanged
+from node.texts import Wording, as_clause
 from node.views.diagnosis import clock_text, vote_text
 
 
@@ -17,7 +18,7 @@ class HealthMonitor:
         self._events = events
         self._last_inputs: tuple[object, ...] = ()
 
-    def check(self, replica: Replica, halted: str | None) -> None:
+    def check(self, replica: Replica, halt_text: Wording) -> None:
         """Publish an event if the reason why this node cannot vote, or its clock warning, changed.
 
         Clients normally refresh when a block arrives. They need this event because these changes
@@ -25,13 +26,13 @@ class HealthMonitor:
         """
         engine = replica.engine
         sign_guard, lead_ms = engine.sign_guard, engine.timing.clock_lead_ms
-        inputs = (engine, sign_guard.disabled_reason, sign_guard.floor, lead_ms, halted)
+        inputs = (engine, sign_guard.disabled_reason, sign_guard.floor, lead_ms, halt_text)
         if inputs == self._last_inputs:
             return
         self._last_inputs = inputs
         no_vote = vote_text(sign_guard.disabled_reason, sign_guard.floor, replica.validators.n)
-        if halted:
-            no_vote = f"this node has halted: {halted}"
+        if halt_text:
+            no_vote = as_clause(halt_text)
         if no_vote != self.no_vote_text:
             self.no_vote_text = no_vote
             self._events.publish(VotingChanged(no_vote))

@@ -65,6 +65,7 @@ from node.runtime.statistics import RuntimeCounters
 from node.runtime.submissions import Callback, PendingSubmissions
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of
+from node.texts import Text, Wording
 from node.views.table import ROLLS_SHOWN, PlayerViews
 from node.watched import Watched
 from transport.base import Address
@@ -198,7 +199,9 @@ class ProtocolRuntime:
         self.on_suspension: Callable[[bool], None] = lambda _is_suspended: None
         """Called when the event loop begins or ceases to hold the replica still."""
         self.halted: str | None = None
-        """The reason why this node halted, or None if it has not."""
+        """The reason why this node halted, for a developer, or None if it has not."""
+        self.halt_text: Wording = ""
+        """The same for the player, or ""."""
         self.bound_addresses: tuple[Address, ...] = ()
         """The addresses on which the node listens; empty until it has started."""
         self.ended = trio.Event()
@@ -392,7 +395,7 @@ class ProtocolRuntime:
             now = self.now()
             self.counters.started_ms = now.mono_ms
             self._perform(self.replica.start(now), now)
-            self.health.check(self.replica, self.halted)
+            self.health.check(self.replica, self.halt_text)
             steps = 0
             while self.halted is None and not self.replica.is_done:
                 steps += 1
@@ -479,7 +482,7 @@ class ProtocolRuntime:
         if effects:
             self._perform(effects, now)
         self.mesh.throttle(self.replica.budget.postponed)
-        self.health.check(self.replica, self.halted)
+        self.health.check(self.replica, self.halt_text)
 
     def _receive(self, frames: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         return self.replica.receive(frames, now)
@@ -638,6 +641,8 @@ class ProtocolRuntime:
     def _halt(self, reason: str) -> None:
         log.critical("halted reason=%s", reason)
         self.halted = reason
+        text = Text("record_false") if self.replica.is_record_false else Text("record_disputed")
+        self.halt_text = text
         self.events.publish(Halted(reason))
-        self.submissions.close(partial(OperatorError, f"the node has halted: {reason}"))
+        self.submissions.close(partial(OperatorError, text))
         self._guest_actions.fail_all()

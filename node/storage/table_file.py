@@ -38,7 +38,8 @@ from node.replica.genesis import (
     start_hash,
     validate_descriptor,
 )
-from node.replica.membership import Member, Membership, genesis_members, is_key_proven, prove_key
+from node.replica.key_binding import are_keys_proven, bind_keys, prove_key
+from node.replica.membership import Member, Membership, genesis_members
 from node.replica.names import validate_name
 from node.replica.state import Snapshot
 from node.storage.files import read_checksummed, read_record, write_atomic
@@ -91,9 +92,9 @@ def member_of(keys: Keys, nickname: str) -> MemberKeys:
     """
     if error_message := validate_name("nickname", nickname):
         raise OperatorError(error_message)
-    return MemberKeys(
-        keys.identity.public_key, keys.consensus.public_key, keys.dealing_public, nickname
-    )
+    public = keys.consensus.public_key, keys.dealing_public
+    binding = bind_keys(keys.identity, *public)
+    return MemberKeys(keys.identity.public_key, *public, nickname, binding)
 
 
 def sign_join(keys: Keys, chain_id: bytes, join: Join) -> bytes:
@@ -121,7 +122,7 @@ def is_accepted_by(member: MemberKeys, descriptor: Descriptor, envelope: bytes) 
     return (
         accept.chain_id == chain_id
         and verify_envelope(verify, PublicKey(member.identity), Domain.ACCEPT, chain_id, parsed)
-        and is_key_proven(member.consensus_key, accept.proof, member.identity, chain_id, verify)
+        and are_keys_proven(member.keys, accept.proof, member.identity, chain_id, verify)
     )
 
 

@@ -35,7 +35,7 @@ from node.recording.entries import RUN_REPORT
 from node.recording.ring_buffer import RING_DIR, SEGMENT_ENTRIES_MAX, build_ring_files
 from node.replica.epoch_change import Leaf
 from node.replica.genesis import RULES_VERSION, build_descriptor, chain_id_of
-from node.replica.membership import prove_key
+from node.replica.key_binding import prove_key
 from node.replica.replica import Replica
 from node.replica.state import StateRoots, chain_digest, decode_snapshot, encode_snapshot
 from node.results.evidence import ResultEvidence, build_evidence, read_evidence, result_of

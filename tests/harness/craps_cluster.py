@@ -13,7 +13,7 @@ from consensus.encoding import Digest, digest, encode
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.liveness import have_converged
 from netsim.cluster.adversary import AdversaryContext
-from netsim.cluster.replica_cluster import ReplicaCluster, public_keys_of
+from netsim.cluster.replica_cluster import ReplicaCluster
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import Disk, SimulatedNode
 from netsim.model.network_model import Links
@@ -30,10 +30,10 @@ from node.replica.genesis import (
     build_descriptor,
     chain_id_of,
 )
+from node.replica.key_binding import prove_key
 from node.replica.membership import (
     SetVote,
     genesis_members,
-    prove_key,
 )
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
@@ -145,7 +145,7 @@ class CrapsCluster(ReplicaCluster):
         return chain_id_of(descriptor)
 
     def _build_table(self, n: int) -> Table:
-        members = [public_keys_of(member) for member in self._members]
+        members = [member.as_founder() for member in self._members]
         descriptor = build_descriptor("simulated", bytes(16), members, encode_params(self.params))
         chain_id = chain_id_of(descriptor)
         accepts = tuple(

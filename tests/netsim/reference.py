@@ -26,6 +26,7 @@ from netsim.scenario import schema as s
 from netsim.scenario.buttons import USUAL_BUTTONS, WHIMS
 from netsim.scenario.counters import COUNTERS
 from netsim.scenario.plugin_file import PluginFile
+from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from netsim.scenario.targets import EVENTS, FRAME_KINDS
 from node.game.craps.bets import CrapsBet
 
@@ -201,7 +202,8 @@ def _tiers_of(tag: str) -> Iterator[str]:
         text = f'name = "x"\ntier = "{tier}"\n[[fault]]\nkind = "{tag}"\nat = "1s"\n'
         text += "loss = 0.1\n" if tag.startswith("degraded-") else ""
         cheater = '[[byzantine]]\nstrategy = "scripted"'
-        for prerequisite in ("", "[relays]\ncount = 1", "[nodes]\nnewcomers = 1", cheater):
+        newcomer = "[nodes]\ncount = 1\nnewcomers = 1"
+        for prerequisite in ("", "[relays]\ncount = 1", newcomer, cheater):
             with suppress(s.ScenarioError):
                 s.parse_scenario(text + prerequisite)
                 yield tier
@@ -236,7 +238,7 @@ def _counters() -> Iterator[str]:
 
 def _builtin_scenarios() -> Iterator[str]:
     yield "`netsim run NAME` runs one of these scenarios, and `netsim show NAME` prints its file."
-    scenarios = {name: s.load_scenario(name) for name in s.list_builtin_scenarios()}
+    scenarios = {name: load_scenario(name) for name in list_builtin_scenarios()}
     yield _table(
         ("Name", "Tier", "Nodes", "Duration", "Description"),
         (

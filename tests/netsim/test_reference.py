@@ -7,7 +7,7 @@ import pytest
 from click.testing import CliRunner
 
 from netsim.__main__ import EXIT_USAGE, cli
-from netsim.scenario.schema import list_builtin_scenarios, load_scenario
+from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from tests.netsim.reference import generate_reference, key_table
 
 REFERENCE = Path(__file__).parents[2] / "docs/reference/netsim.md"

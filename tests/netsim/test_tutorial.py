@@ -9,7 +9,8 @@ from click.testing import CliRunner
 
 from netsim.__main__ import EXIT_CODES, cli
 from netsim.checkers.rules import RULES
-from netsim.scenario.schema import Crash, load_scenario
+from netsim.scenario.schema import Crash
+from netsim.scenario.sources import load_scenario
 from tests.docs.markdown import find_commands
 
 TUTORIAL = Path(__file__).parents[2] / "docs/tutorials/first-simulation.md"

@@ -75,7 +75,7 @@ class ScriptedReplica:
     )
     validators = SimpleNamespace(q=0, n=1)
     player = 0
-    is_done = False
+    is_done = is_record_false = False
     budget = SimpleNamespace(postponed=())
 
     def __init__(self, **outputs: Sequence[Outputs]) -> None:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from netsim.scenario.plugin_file import read_plugin
-from netsim.scenario.schema import read_scenario_text
+from netsim.scenario.sources import read_scenario_text
 from node.bots.strategies.user_file import StrategyFile
 from node.errors import OperatorError
 from node.storage.config import DataDir, read_config

@@ -11,7 +11,7 @@ from consensus.simplex import recovery
 from consensus.simplex.views import OwnVote
 from netsim.runner.patcher import Patcher
 from node import system
-from node.replica import state_sync
+from node.replica import state_check, state_sync
 from node.replica.effects import partition_effects
 from node.runtime import runtime
 from node.storage import files, journal, store, wal, watermark
@@ -117,3 +117,21 @@ def _own_nullify_uncounted(patcher: Patcher) -> None:
 def _leaves_unchecked(patcher: Patcher) -> None:
     """State sync believes a peer's leaves."""
     patcher.patch(state_sync, "verify_proof", lambda *_args: True)
+
+
+@bug("state-unchecked", rule="false-state", scenario="former-house", seeds=1)
+def _state_unchecked(patcher: Patcher) -> None:
+    """State sync adopts any state that the validators have certified."""
+    patcher.patch(state_sync, "check_certified", lambda *_: "")
+
+
+@bug("epoch-start-unchecked", rule="false-state", scenario="former-house", seeds=1)
+def _epoch_start_unchecked(patcher: Patcher) -> None:
+    """An epoch may start with dice secrets and approvals."""
+    patcher.patch(state_check, "_check_nothing_is_pending", lambda _state: "")
+
+
+@bug("keys-unchecked", rule="false-state", scenario="former-house", seeds=1)
+def _keys_unchecked(patcher: Patcher) -> None:
+    """A downloaded state may list any keys for a computer."""
+    patcher.patch(state_check, "_has_own_keys", lambda *_: True)

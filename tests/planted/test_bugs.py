@@ -36,7 +36,8 @@ QUICK_BUGS = (
     "absent-shooter", "final-not-stored", "certificate-not-stored", "action-not-stored",
     "draft-leaks-vote", "budget-per-member", "rebuy-miscounted", "sole-validator",
     "old-snapshot-blamed", "wrong-sicbo-payout", "field-rule-ignored", "log-not-synced",
-    "runtime-sends-first", "known-roll-rethrown", "notarized-block-dropped",
+    "runtime-sends-first", "known-roll-rethrown", "notarized-block-dropped", "state-unchecked",
+    "epoch-start-unchecked", "keys-unchecked",
 )  # fmt: skip
 """Bugs that are found in about a second or less."""
 

@@ -69,6 +69,7 @@ OTHER_SWEEPS = {
     "disk-and-version-faults": Seeds(250, 0.6),
     "wipes": Seeds(250, 0.6),
     "blackout": Seeds(200, 0.3),
+    "former-house": Seeds(20, 1.0),
     "forgery": Seeds(100, 0.6),
     "phone-flood": Seeds(200, 6.0),
     "departures": Seeds(100, 1.0),

@@ -14,7 +14,7 @@ import pytest
 
 from netsim.__main__ import cli as netsim_commands
 from netsim.runner.sweep import parse_seeds
-from netsim.scenario.schema import list_builtin_scenarios
+from netsim.scenario.sources import list_builtin_scenarios
 from node.errors import OperatorError
 from node.system import count_cores
 from tests.node.processes import ROOT, wait_until

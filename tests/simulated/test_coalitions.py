@@ -5,7 +5,8 @@ import pytest
 from consensus.simplex.views import Views
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
+from netsim.scenario.schema import Scenario, parse_scenario
+from netsim.scenario.sources import load_scenario
 from netsim.tiers.core.run import CoreTierRun
 from node.game.receipts import ReceiptCode
 from tests.planted.bugs import load_bug_scenario

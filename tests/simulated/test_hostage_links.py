@@ -11,7 +11,8 @@ from trio.testing import MockClock
 from netsim.model.environment import deterministic_environment
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import load_scenario, parse_scenario
+from netsim.scenario.schema import parse_scenario
+from netsim.scenario.sources import load_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.runtime.reporting import diagnose_table
 from node.views.diagnosis import Cause, Diagnosis

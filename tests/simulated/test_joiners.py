@@ -10,6 +10,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.receipts import DONE, ReceiptCode
 from node.replica.effects import PeerId
+from node.replica.key_binding import BoundKeys, bind_keys
 from node.replica.membership import EPOCH_MS_MIN, NextKeys, SetVote
 from node.replica.mempool import ActionBody, AnyOperation, sign_action
 from tests.harness.craps_cluster import CRAPS, CrapsCluster
@@ -52,9 +53,9 @@ def test_validator_with_unusable_share_encryption_key_blocks_no_roll_and_convict
     """Shares cannot be encrypted to a small-order point, so dealers publish them instead."""
     table = CrapsCluster(4, seed=3, newcomers=1, damaged=[JOINER])
     play_more_rolls(table)
-    table.newcomers[0] = msgspec.structs.replace(
-        table.newcomers[0], dealing_key=SMALL_ORDER_POINT, next_dealing_key=SMALL_ORDER_POINT
-    )
+    public = table.newcomers[0].consensus_key, SMALL_ORDER_POINT
+    keys = BoundKeys(*public, bind_keys(table.key_of(JOINER), *public))
+    table.newcomers[0] = msgspec.structs.replace(table.newcomers[0], keys=keys, next_keys=keys)
     table.join(JOINER)
     # Drop the joiner's own actions, which would register valid keys for the next epoch.
     table.network.should_drop = lambda sender, _to, data: (
@@ -90,15 +91,13 @@ def test_attacker_cannot_register_another_members_next_keys_first() -> None:
     network.run(network.now_ms + 2_000)
     assert table.replicas[1].final.game.seqs()[3] == 1
     attacker = table.replicas[1].final.membership.members[3]
-    assert attacker.next_consensus_key == attacker.consensus_key
+    assert attacker.next_keys == attacker.keys
     network.should_drop = None
     network.crash(3)  # Its unmodified node has not signed the injected action.
     play_more_rolls(table)
     table.change_vote(2, 0)
     table.run_until(lambda: table.replicas[0].final.membership.epoch == 1)
-    assert (
-        table.replicas[0].final.membership.members[0].consensus_key == intercepted[0].consensus_key
-    )
+    assert table.replicas[0].final.membership.members[0].keys == intercepted[0].keys
     assert table.replicas[0].is_validator
 
 

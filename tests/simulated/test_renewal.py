@@ -24,7 +24,7 @@ def register_next_keys(table: CrapsCluster, host: int) -> None:
     for _ in range(2):  # The first action creates the keys, and the second one registers them.
         table.submit_and_wait(host, SetVote(1))
     member = table.replicas[host].final.membership.members[host]
-    assert member.next_consensus_key != member.consensus_key
+    assert member.next_keys.consensus_key != member.consensus_key
 
 
 def may_vote(table: CrapsCluster, host: int) -> bool:

@@ -312,12 +312,12 @@ def test_restored_validator_replaces_the_next_keys_that_it_has_lost(n: int) -> N
     backup = backup_of(table, 1)
     for _ in range(2):
         table.submit_and_wait(1, SetVote(1))
-    lost_key = table.replicas[1].final.membership.members[1].next_consensus_key
+    lost_key = table.replicas[1].final.membership.members[1].next_keys.consensus_key
     table.network.crash(1)
     restore(table, 1, backup)
     table.submit(0, SetVote(1))
     wait(table, RECOVERY_MS_MAX)
-    assert table.replicas[0].final.membership.members[1].next_consensus_key != lost_key
+    assert table.replicas[0].final.membership.members[1].next_keys.consensus_key != lost_key
     table.submit(0, RenewEpoch(0))
     table.run_until(lambda: table.replicas[1].final.membership.epoch == 1)
     assert table.replicas[1].is_validator

@@ -149,10 +149,7 @@ class GroupNode:
     def venue(self) -> Venue | None:
         """Return the lobby or table for which this node handles join requests, or None."""
         if self.host == self.identity:
-            keys = self.own.member.consensus_key, self.own.member.dealing_key
-            alone = Membership.genesis(
-                [new_member(self.identity, self.name, *keys, votes=True)], [0]
-            )
+            alone = Membership.genesis([new_member(self.own.member, votes=True)], [0])
             return Venue(
                 chain_id=lobby_id_of(GROUP), membership=alone, me=0, params=PARAMS,
                 roster=self.roster, seats=MEMBERS_MAX,

@@ -99,6 +99,7 @@ from node.proofs.receipt import OperationPart
 from node.proofs.verifier import Bundle, RollPart, SessionPart
 from node.replica.epoch_change import EpochChange, Leaf, MemberLeaves, Tail
 from node.replica.genesis import Descriptor, Join, Origin, lobby_id_of, start_hash
+from node.replica.key_binding import BoundKeys
 from node.replica.membership import (
     Admit,
     EndGame,
@@ -356,7 +357,13 @@ OPERATIONS = (
     Rebuy(),
     SetPaused(1),
     Admit(b"an envelope", 8_400, ()),
-    NextKeys(7, digest("golden", b"vote key"), digest("golden", b"box key"), bytes(range(64))),
+    NextKeys(
+        7,
+        BoundKeys(
+            digest("golden", b"vote key"), digest("golden", b"box key"), bytes(range(64, 128))
+        ),
+        bytes(range(64)),
+    ),
     SetVote(1),
     Remove(3),
     EndGame(),

@@ -165,7 +165,7 @@ def test_every_frame_type_has_a_golden_example() -> None:
 
 def test_every_signature_domain_has_a_golden_payload() -> None:
     payload_names = {golden.rule.removesuffix("-payload") for golden in all_goldens()}
-    envelopes = set(Domain) - {Domain.PEER_ADDRS, Domain.LINK, Domain.KEY_PROOF}
+    envelopes = set(Domain) - {Domain.PEER_ADDRS, Domain.LINK, Domain.KEY_PROOF, Domain.KEY_BINDING}
     assert {domain.name.lower() for domain in envelopes} <= payload_names
 
 

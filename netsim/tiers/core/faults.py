@@ -5,7 +5,9 @@ from functools import partial
 from itertools import permutations
 
 from consensus.crypto.signing import key_id
+from netsim.byzantine.false_states import FORGERS
 from netsim.byzantine.follower_flood import start_follower_flood
+from netsim.byzantine.former_house import FormerHouse
 from netsim.byzantine.phone_flood import TICK_MS, PhoneFloodAttack
 from netsim.byzantine.scripted import CheatDriver
 from netsim.cluster.replica_cluster import ReplicaCluster
@@ -197,6 +199,8 @@ class FaultInjector:
                 )
                 start_follower_flood(self.cluster, end_ms)
                 network.at(end_ms, partial(log.stop, span))
+            case s.FormerHouse():
+                self._start_former_house(injection, fault, end_ms)
             case s.PhoneFlood():
                 self._start_phone_flood(injection, fault, end_ms)
             case s.NewMember():
@@ -217,6 +221,13 @@ class FaultInjector:
         else:
             cheats.start(cheat)
             self.at(end_ms, lambda: log.stop(span) if cheats.stop(cheat) else None)
+
+    def _start_former_house(self, injection: Injection, fault: s.FormerHouse, end_ms: int) -> None:
+        counters = self._trace.counters
+        span = self._log.start(injection, evidence=lambda: counters.get("false_states", 0))
+        parts = fault.parts or self._make_rng("former house").sample([*FORGERS], len(FORGERS))
+        FormerHouse(self.cluster, parts, end_ms)
+        self._network.at(end_ms, partial(self._log.stop, span))
 
     def _start_phone_flood(self, injection: Injection, flood: s.PhoneFlood, end_ms: int) -> None:
         network, counters = self._network, self._trace.counters

@@ -7,7 +7,8 @@ from consensus.protocol.messages import FrameType, frame
 from netsim.model.inbox import Inbox
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
+from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.sources import load_scenario
 from netsim.tiers.core.run import CoreTierRun
 from node.game.operations import Sit
 from node.replica.effects import PeerId

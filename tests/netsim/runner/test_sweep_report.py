@@ -21,7 +21,8 @@ from netsim.runner.report import ReportError, report_on
 from netsim.runner.sweep import LISTED_MAX, Sweep, save_sweep, worker_failure_result
 from netsim.scenario.counters import COUNTERS
 from netsim.scenario.reachable import reachable_counters
-from netsim.scenario.schema import list_builtin_scenarios, load_scenario, parse_scenario
+from netsim.scenario.schema import parse_scenario
+from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from node.errors import OperatorError
 
 TOKEN = "netsim1:a.0:1:-:3.11:00"

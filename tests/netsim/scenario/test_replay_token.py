@@ -6,7 +6,8 @@ import zlib
 import pytest
 
 from netsim.scenario.replay_token import TokenError, encode_scenario, parse_token
-from netsim.scenario.schema import Scenario, load_scenario, parse_scenario
+from netsim.scenario.schema import Scenario, parse_scenario
+from netsim.scenario.sources import load_scenario
 from tests.netsim.scenarios import QUICK_SCENARIO
 
 PARTY = encode_scenario(load_scenario("party"))

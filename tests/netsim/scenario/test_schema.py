@@ -6,12 +6,8 @@ from msgspec.structs import replace
 from netsim.model.distributions import DurationDistribution, Window, format_duration, parse_duration
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import (
-    ScenarioError,
-    list_builtin_scenarios,
-    load_scenario,
-    parse_scenario,
-)
+from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from netsim.scenario.toml_format import format_scenario, scenario_hash
 
 SCENARIO_TEXT = """

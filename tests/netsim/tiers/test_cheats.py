@@ -12,6 +12,7 @@ from netsim.runner.plugins import activate_plugins
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
+from netsim.scenario.sources import load_scenario
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.core.run import CoreTierRun
 from node.replica import replica
@@ -186,7 +187,7 @@ def test_invalid_cheat_limit_or_hold_is_rejected(text: str, reason: str) -> None
 @pytest.mark.slow
 def test_resolved_omission_run_survives_its_file_format_with_the_same_digest() -> None:
     """`netsim shrink` and `netsim replay` depend on this."""
-    scenario = s.load_scenario("omission")
+    scenario = load_scenario("omission")
     resolved = s.parse_scenario(format_scenario(resolve(scenario, 5)))
     first, second = (simulate(each, 5, until_ms=20_000)[0] for each in (scenario, resolved))
     assert first.counters["cheats"]

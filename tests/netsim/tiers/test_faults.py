@@ -42,6 +42,7 @@ KINDS = {
     "closed-lid": NODE_1, "distraction": NODE_1 + PHONE, "gate-crasher": NODE_1 + PHONE,
     "phone-offline": PHONE, "phone-reload": PHONE,
     "faulty-founder": f'{NODE_1}behavior = "withheld-share"\n[workload]\nroll_every = "7s"',
+    "former-house": "[nodes]\ncount = 1\nnewcomers = 1\n",
     "phone-flood": 'phones = [2]\nactions = [10]\ntactics = ["hold-dice"]\n',
 }  # fmt: skip
 """The keys and sections with which each kind of fault must happen at a busy table."""

@@ -12,7 +12,8 @@ from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Now
 from netsim import api
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import ScenarioError, load_scenario, parse_scenario
+from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.sources import load_scenario
 from netsim.tiers.node.players import Player
 from netsim.tiers.node.runtime import SimulatedRuntime
 from netsim.tiers.outcome import Outcome

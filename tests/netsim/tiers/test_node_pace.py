@@ -3,7 +3,7 @@
 import pytest
 
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.scenario.schema import load_scenario
+from netsim.scenario.sources import load_scenario
 from netsim.tiers.node.pace import Wait, check_pace
 
 USUAL = [Wait(1, 5, 5.2)]

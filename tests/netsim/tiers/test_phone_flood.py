@@ -13,6 +13,7 @@ from netsim.byzantine.phone_flood import AIMED_LEAD_MS, COPIES
 from netsim.checkers import flood
 from netsim.scenario import schema as s
 from netsim.scenario.resolve import resolve
+from netsim.scenario.sources import load_scenario
 from netsim.tiers.core.run import CoreTierRun
 from node.game.operations import Roll, Tick
 from node.replica import inclusion
@@ -173,7 +174,7 @@ def test_tap_at_a_sole_validator_waits_for_its_work() -> None:
 def test_seeds_draw_both_attackers_at_parties_and_halls() -> None:
     drawn = set()
     for seed in range(200):
-        scenario = resolve(s.load_scenario("phone-flood"), seed)
+        scenario = resolve(load_scenario("phone-flood"), seed)
         assert scenario.phone_flood is not None
         guests = scenario.phone_flood.phones[0] + len(scenario.table.guests)
         drawn.add((scenario.table_size, bool(scenario.byzantine), guests))

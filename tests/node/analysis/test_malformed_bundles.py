@@ -260,8 +260,8 @@ def test_tiny_runs_do_not_fill_the_cache(cache_dir: Path, log: LogCommand, tmp_p
 
 
 def test_bundle_refuses_to_replace_thousands_of_names(log: LogCommand, tmp_path: Path) -> None:
-    numbers = range(PLAYER_RECORDS_MAX + 2)  # The last is no record, because no key follows it.
-    members = b"".join(b"\x58\x20%032d\x63ann" % number for number in numbers)
+    numbers = range(PLAYER_RECORDS_MAX + 1)
+    members = b"".join(b"\x58\x20%032d\x63ann\x83\x58\x20" % number for number in numbers)
     segment = start_segment("0.0", (BARE_INPUT, 2, 1, 1_000, ((0, members),)))
     code, text = log("bundle", tmp_path / "new.zip", bundle_of([segment], tmp_path))
     assert (code, "use --names" in text) == (2, True)

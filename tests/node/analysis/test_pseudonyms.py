@@ -168,7 +168,9 @@ def test_join_request_gets_a_pseudonym() -> None:
 
 
 def test_request_id_can_be_replayed_if_a_recording_has_only_the_pending_member_record() -> None:
-    applicant = new_member(bytes([1]) * 32, "Zoë", bytes([2]) * 32, bytes([3]) * 32, votes=False)
+    applicant = new_member(
+        MemberKeys(bytes([1]) * 32, bytes([2]) * 32, bytes([3]) * 32, "Zoë"), votes=False
+    )
     pseudonyms, hashed = generate_pseudonyms([encode(applicant)]), list[bytes]()
     with observe_hashes(lambda data, _hash: hashed.append(data)):
         request_id(applicant)
@@ -178,7 +180,7 @@ def test_request_id_can_be_replayed_if_a_recording_has_only_the_pending_member_r
 
 @pytest.mark.parametrize("name", ["x", "ann", "€" * 9, "🎲" * 24, "é" * 24])
 def test_pseudonym_has_the_same_byte_length_as_the_name(name: str) -> None:
-    content = b"\x58\x20" + bytes(range(32)) + encode(name) + b"\x58\x20" + bytes(32)
+    content = b"\x58\x20" + bytes(range(32)) + encode(name) + b"\x83\x58\x20" + bytes(32)
     pseudonyms = generate_pseudonyms([content])
     assert len(pseudonyms.names[name].encode()) == len(name.encode())
     assert encode(name) not in pseudonyms.apply(content)

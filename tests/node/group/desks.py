@@ -115,12 +115,7 @@ class Table:
 
     def __init__(self, *names: str, params: GameParams = PARAMS) -> None:
         self.params = params
-        members = [
-            new_member(
-                keys.identity, keys.nickname, keys.consensus_key, keys.dealing_key, votes=True
-            )
-            for keys in map(member_keys, names)
-        ]
+        members = [new_member(keys, votes=True) for keys in map(member_keys, names)]
         self.membership = Membership.genesis(members, range(len(names)))
         self.clerks = [Clerk(self, slot) for slot in range(len(names))]
         self.now_ms = 0

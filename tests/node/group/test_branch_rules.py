@@ -105,7 +105,7 @@ def test_limit_covers_her_stack_and_who_she_is() -> None:
         "same net": same_net,
         "a seat that can be given away": with_members(final, replace(her, guest=1), other),
         "renamed": with_members(final, replace(her, nickname="Nobody"), other),
-        "their key": with_members(final, replace(her, consensus_key=KEYS["X"]), other),
+        "their key": with_members(final, replace(her, keys=other.keys), other),
     }
     assert [name for name, state in states.items() if limit.allows(state)] == ["honest"]
 

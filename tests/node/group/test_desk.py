@@ -18,7 +18,7 @@ from node.group.desk import (
 from node.group.presence import FORWARDED_MAX, Answer, SignedRequest
 from node.group.request_queue import DeskRequest, Pool, Standing
 from node.group.roster import Entry, Roster
-from node.replica.genesis import Join
+from node.replica.genesis import Join, MemberKeys
 from node.replica.membership import (
     REQUESTS_PER_VALIDATOR,
     Admit,
@@ -224,7 +224,7 @@ def test_removal_frees_a_seat_of_a_full_table_and_the_last_slots_are_for_compute
         if slot > GUESTS_MAX:
             membership.approve_motion(0, Remove(slot - 1), 0)
         key = slot.to_bytes(32, "big")
-        phone = replace(new_member(key, f"p{slot}", key, key, votes=False), guest=1)
+        phone = replace(new_member(MemberKeys(key, key, key, f"p{slot}"), votes=False), guest=1)
         assert membership.approve(0, phone) == slot
     membership.approve_motion(0, Remove(1), 0)
     assert "the table is full" in ann.ask("late", 1)
@@ -288,7 +288,7 @@ def test_code_of_a_member_without_a_vote_counts_until_it_misses_a_removal() -> N
 def test_free_name_is_that_of_no_member_and_no_applicant(ann: Clerk) -> None:
     assert ann.ask("Ann 2", 1) == ann.ask("Agent 007", 1) == ann.ask("x" * 24, 1) == ""
     wanted = "Bob 7", "ANN", "Ann 2", "Agent 007", "x" * 24
-    phones = (new_member(b"key", name, b"", b"", votes=False) for name in wanted)
+    phones = (new_member(MemberKeys(b"key", b"", b"", name), votes=False) for name in wanted)
     names = [ann.desk.free_name(ann.venue, phone) for phone in phones]
     assert names == ["Bob 7", "ANN 3", "Ann 3", "Agent 007 2", "x" * 22 + " 2"]
 

@@ -82,9 +82,7 @@ async def test_key_planted_in_a_forged_result_gains_nothing(tmp_path: Path) -> N
             state.membership.fork(),
             member_of(eve.keys, "Eve"),
         )
-        planted = new_member(
-            keys.identity, "Eve", keys.consensus_key, keys.dealing_key, votes=True, stack=1_000
-        )
+        planted = new_member(replace(keys, nickname="Eve"), votes=True, stack=1_000)
         membership.approve(membership.validator_slots[0], planted)
         game.begin_block(state.height + 1, state.time_ms + 1, can_close=False)
         game.admit(1_000)

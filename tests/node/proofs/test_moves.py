@@ -16,7 +16,7 @@ from consensus.protocol.effects import BlockLogged
 from consensus.protocol.messages import VoteKind
 from node.cli.main import run_command
 from node.errors import OperatorError
-from node.proofs.replay import RefutedError
+from node.proofs.certified_state import FalseStateError
 from node.proofs.verifier import MAGIC, Bundle
 from node.replica.genesis import start_hash
 from node.replica.membership import EPOCH_MS_MIN, SetVote
@@ -247,5 +247,5 @@ def test_result_without_a_block_needs_a_start_at_its_origin_without_a_pending_ro
         origin = replace(origin, height=origin.height + 1)
     descriptor = replace(table.descriptor, origins=(origin,), start=start_hash(start))
     evidence = ResultEvidence(descriptor, (sign_accept(KEYS[BEN], descriptor),), (), (), start, ())
-    with pytest.raises(RefutedError, match="another height than its origin, or a pending roll"):
+    with pytest.raises(FalseStateError, match="the start of the table is false"):
         read_evidence(encode(evidence), verify)

@@ -6,7 +6,7 @@ from consensus.encoding import decode_as
 from consensus.protocol.effects import EpochKeysLogged, Persist, SharesLogged
 from consensus.vss.dealing import split_digests
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import load_scenario
+from netsim.scenario.sources import load_scenario
 from netsim.tiers.core.run import CoreTierRun
 from tests.harness.craps_cluster import CrapsCluster
 from tests.harness.scripted_network import ScriptedNetwork

@@ -39,7 +39,7 @@ def key_of(slot: int) -> Signer:
 @cache
 def member(slot: int) -> Member:
     key = key_of(slot).public_key
-    record = new_member(key, f"player {slot}", key, bytes(32), votes=slot == 0)
+    record = new_member(MemberKeys(key, key, bytes(32), f"player {slot}"), votes=slot == 0)
     return replace(record, guest=int(slot >= COMPUTERS))
 
 

@@ -38,6 +38,7 @@ from node.game.session import Phase
 from node.replica import block_space, mempool
 from node.replica.batch_wait import BATCH_WAIT_DELTAS, BUSY_STREAK
 from node.replica.execution import MEMBER_OPERATIONS_MAX, SYSTEM_ITEMS_MAX, Execution, _Transition
+from node.replica.genesis import MemberKeys
 from node.replica.membership import (
     EPOCH_MS_MIN,
     Admit,
@@ -80,10 +81,12 @@ class ExecutionHarness:
     ) -> None:
         members = [
             new_member(
-                KEYS[i].public_key,
-                f"player {i}",
-                SigningKey(digest("vote", bytes((i,)))).public_key,
-                digest("box", bytes((i,))),
+                MemberKeys(
+                    KEYS[i].public_key,
+                    SigningKey(digest("vote", bytes((i,)))).public_key,
+                    digest("box", bytes((i,))),
+                    f"player {i}",
+                ),
                 votes=i < validators,
                 stack=params.buy_in,
             )

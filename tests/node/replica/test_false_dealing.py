@@ -12,6 +12,7 @@ from node.game.params import GameParams
 from node.game.receipts import ReceiptCode
 from node.game.registry import CRAPS
 from node.replica.execution import Execution
+from node.replica.genesis import MemberKeys
 from node.replica.membership import EPOCH_MS_MIN, Membership, new_member
 from node.replica.mempool import AnyOperation, Mempool, sign_action
 from node.replica.state import ChainContext, ChainState, genesis_state
@@ -40,7 +41,9 @@ def test_roll_is_refused_after_the_second_settlement_of_its_block_convicts_a_dea
     keys = make_signers(4)
     members = [
         new_member(
-            key.public_key, f"player {i}", key.public_key, bytes(32), votes=True, stack=10_000
+            MemberKeys(key.public_key, key.public_key, bytes(32), f"player {i}"),
+            votes=True,
+            stack=10_000,
         )
         for i, key in enumerate(keys)
     ]

@@ -27,7 +27,8 @@ from node.replica.genesis import (
     lobby_id_of,
     validate_descriptor,
 )
-from node.replica.membership import genesis_members, prove_key, verify_join_request
+from node.replica.key_binding import prove_key
+from node.replica.membership import genesis_members, verify_join_request
 from node.storage.keystore import create_keys, load_keys
 from node.storage.table_file import (
     Accept,

@@ -1,5 +1,6 @@
 """Membership, validator set changes and epochs (PROTOCOL 13)."""
 
+from operator import attrgetter
 from typing import Any
 
 import msgspec
@@ -20,8 +21,9 @@ from consensus.encoding import DecodeError, digest, encode
 from consensus.evidence import OffenceKind
 from consensus.protocol.validators import faults_tolerated, quorum
 from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.replica.genesis import Join, MemberKeys as JoiningMember
+from node.replica.genesis import Join
 from node.replica.guest_budget import PARTY_GUESTS_MAX
+from node.replica.key_binding import BoundKeys, prove_key
 from node.replica.membership import (
     APPROVAL_MS,
     APPROVALS_PER_VALIDATOR,
@@ -41,9 +43,7 @@ from node.replica.membership import (
     ReportAbsent,
     SetLocked,
     SetVote,
-    is_key_proven,
-    key_proof_bytes,
-    prove_key,
+    new_member,
     verify_join_request,
 )
 from tests.node.replica.memberships import key_of, make_member, make_membership
@@ -51,6 +51,10 @@ from tests.node.replica.memberships import key_of, make_member, make_membership
 NO_PROOF = bytes(64)
 """Block execution checks the proof of `NextKeys`, so `Membership` ignores it."""
 NOW_MS = 1_700_000_000_000
+
+
+def next_keys(epoch: int, consensus_key: bytes, dealing_key: bytes = bytes(32)) -> NextKeys:
+    return NextKeys(epoch, BoundKeys(consensus_key, dealing_key), NO_PROOF)
 
 
 def is_changing(membership: Membership) -> bool:
@@ -81,12 +85,11 @@ def test_validators_are_sorted_by_key_and_members_keep_their_member_numbers() ->
 def test_refused_membership_operation_does_not_change_the_state_root() -> None:
     membership = make_membership(1)
     root = membership.root()
-    keys = key_of("new"), digest("box", b"new"), NO_PROOF
     for operation, code in (
-        (NextKeys(2, *keys), ReceiptCode.KEYS_FOR_WRONG_EPOCH),
-        (NextKeys(0, *keys), ReceiptCode.KEYS_FOR_WRONG_EPOCH),
-        (NextKeys(1, membership.members[0].consensus_key, *keys[1:]), ReceiptCode.KEYS_IN_USE),
-        (NextKeys(1, membership.members[0].identity, *keys[1:]), ReceiptCode.KEYS_IN_USE),
+        (next_keys(2, key_of("new")), ReceiptCode.KEYS_FOR_WRONG_EPOCH),
+        (next_keys(0, key_of("new")), ReceiptCode.KEYS_FOR_WRONG_EPOCH),
+        (next_keys(1, membership.members[0].consensus_key), ReceiptCode.KEYS_IN_USE),
+        (next_keys(1, membership.members[0].identity), ReceiptCode.KEYS_IN_USE),
     ):
         assert membership.apply(0, operation, NOW_MS).code == code
         assert Membership.from_leaves(membership.leaves()).root() == root
@@ -110,7 +113,7 @@ def test_new_keys_take_effect_at_epoch_end_and_the_old_key_is_kept_for_one_epoch
     membership = make_membership(4)
     old_key = membership.members[1].consensus_key
     consensus_key, dealing_key = key_of("1 in epoch 1"), digest("box", b"1 in epoch 1")
-    keys = NextKeys(1, consensus_key, dealing_key, NO_PROOF)
+    keys = next_keys(1, consensus_key, dealing_key)
     assert membership.apply(1, keys, NOW_MS) == DONE
     assert membership.apply(0, keys, NOW_MS).code == ReceiptCode.KEYS_IN_USE
     assert membership.members[1].consensus_key == old_key
@@ -120,10 +123,7 @@ def test_new_keys_take_effect_at_epoch_end_and_the_old_key_is_kept_for_one_epoch
     assert membership.members[1].consensus_key == consensus_key
     assert membership.members[1].dealing_key == dealing_key
     assert old_key in previous_keys(membership)
-    assert (
-        membership.apply(0, NextKeys(2, old_key, digest("box", b"x"), NO_PROOF), NOW_MS).code
-        == ReceiptCode.KEYS_IN_USE
-    )
+    assert membership.apply(0, next_keys(2, old_key), NOW_MS).code == ReceiptCode.KEYS_IN_USE
     membership.apply(3, SetVote(1), NOW_MS)
     membership.seal(NOW_MS)
     assert old_key not in previous_keys(membership)
@@ -209,26 +209,13 @@ def test_report_keeps_only_the_f_lowest_slots_of_other_validators() -> None:
     assert three_validators.root() == make_membership(3).root()
 
 
-def test_epoch_change_keeps_only_the_reports_among_remaining_validators() -> None:
-    membership = make_membership(10)
-    for reporter in (0, 1):
-        membership.apply(reporter, ReportAbsent((2, 3)), NOW_MS)
-    for vote in (0, 1):
-        for slot in (1, 2):
-            membership.apply(slot, SetVote(vote), NOW_MS)
-        membership.seal(NOW_MS)
-    assert len(membership.validator_slots) == 10
-    assert [member.reported_absent for member in membership.members[:2]] == [(3,), ()]
-
-
-def test_inactive_validator_that_stays_in_the_set_is_still_inactive_in_the_next_epoch() -> None:
+def test_epoch_starts_without_reports_of_absence() -> None:
     membership = make_membership(4)
     make_inactive(membership, 3)
     membership.apply(0, RenewEpoch(0), NOW_MS)
     membership.seal(NOW_MS)
-    assert (len(membership.validator_slots), membership.is_inactive(3)) == (4, True)
-    membership.apply(0, ReportAbsent(()), NOW_MS)
-    assert not membership.is_inactive(3)
+    assert (len(membership.validator_slots), membership.is_inactive(3)) == (4, False)
+    assert not any(member.reported_absent for member in membership.members)
 
 
 def test_renewal_ends_only_the_named_epoch_and_keeps_the_validators() -> None:
@@ -301,22 +288,17 @@ def test_new_members_need_validator_approvals_and_become_validators_gradually() 
         ("identity", "identity"),
         ("consensus_key", "consensus_key"),
         ("consensus_key", "identity"),
-        ("consensus_key", "next_consensus_key"),
+        ("consensus_key", "next_keys.consensus_key"),
     ],
 )
 def test_applicant_with_the_name_or_a_key_of_an_existing_member_is_refused(
     field: str, member_field: str
 ) -> None:
     membership = make_membership(3)
-    assert (
-        membership.apply(0, NextKeys(1, key_of("next"), digest("box", b"next"), NO_PROOF), NOW_MS)
-        == DONE
-    )
-    member_value = getattr(membership.members[0], member_field)
-    newcomer = replace(
-        make_member("fresh"),
-        **{field: member_value.upper() if field == "nickname" else member_value},
-    )
+    assert membership.apply(0, next_keys(1, key_of("next")), NOW_MS) == DONE
+    member_value = attrgetter(member_field)(membership.members[0])
+    copied = {field: member_value.upper() if field == "nickname" else member_value}
+    newcomer = new_member(replace(make_member("fresh").as_founder(), **copied), votes=True)
     assert membership.approve(1, newcomer) == Receipt(ReceiptCode.DUPLICATE_MEMBER)
 
 
@@ -376,10 +358,15 @@ def test_approvals_count_only_from_current_validators_that_are_not_convicted() -
     assert membership.approve(3, make_member("carla")) == DONE
     membership.apply(1, SetVote(0), NOW_MS)
     membership.seal(NOW_MS)
-    assert [request.approvers for request in membership.join_requests] == [(2, 3)]
+    assert membership.join_requests == ()
     assert membership.approve(1, make_member("carla")) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
     assert membership.approve(0, make_member("carla")) == Receipt(ReceiptCode.NOT_A_VALIDATOR)
-    assert [membership.approve(slot, make_member("carla")) for slot in (4, 5)] == [DONE, 7]
+    assert [membership.approve(slot, make_member("carla")) for slot in (2, 3, 4, 5)] == [
+        DONE,
+        DONE,
+        DONE,
+        7,
+    ]
 
 
 def test_approval_from_a_validator_that_has_since_been_removed_is_not_counted() -> None:
@@ -410,9 +397,7 @@ def test_join_request_with_a_wrong_signer_or_chain_or_invalid_key_or_name_is_rej
     The cases with such keys therefore use a verifier that accepts every signature.
     """
     chain_id, key = digest("test", b"chain"), SigningKey(digest("key", b"carla"))
-    member_keys = JoiningMember(
-        key.public_key, key_of("carla vote"), digest("box", b"carla"), "carla"
-    )
+    member_keys = make_member("carla").as_founder()
 
     def verify_request(chain_id: bytes = chain_id, **fields: Any) -> Member | None:
         proof = prove_key(
@@ -431,9 +416,7 @@ def test_join_request_with_a_wrong_signer_or_chain_or_invalid_key_or_name_is_rej
 def test_guest_cannot_become_a_validator_even_by_running_a_node_with_its_key() -> None:
     """Otherwise, a guest who votes and then leaves would stall a one-validator table."""
     signer = SigningKey(digest("key", b"carla"))
-    member_keys = JoiningMember(
-        key_of("carla"), key_of("carla vote"), digest("box", b"carla"), "carla"
-    )
+    member_keys = make_member("carla").as_founder()
     proof = prove_key(SigningKey(digest("key", b"carla vote")), signer.public_key, bytes(32))
     for guest, code in ((1, ReceiptCode.GUEST), (0, ReceiptCode.DONE)):
         membership = make_membership(1)
@@ -563,7 +546,8 @@ def test_ending_the_game_takes_recent_approvals_of_a_majority_of_validators() ->
 
 def phone(number: int) -> Member:
     key = number.to_bytes(32, "big")
-    return Member(key, f"phone {number}", key, key, key, key, wants_vote=0, guest=1)
+    keys = BoundKeys(key, key)
+    return Member(key, f"phone {number}", keys, keys, wants_vote=0, guest=1)
 
 
 def test_guest_beyond_a_party_needs_a_free_seat_or_a_hall_that_a_quorum_has_opened() -> None:
@@ -610,14 +594,13 @@ def test_majority_removes_several_guests_with_one_motion_that_can_name_no_comput
     assert copy.removed_guests == membership.removed_guests == (6, 7, 9)
 
 
-def test_epoch_change_keeps_only_the_approvals_of_remaining_validators() -> None:
+def test_epoch_starts_without_approvals_of_motions() -> None:
     membership = make_membership(5)
-    for slot in (0, 1):
-        membership.apply(slot, EndGame(), NOW_MS)
-    for vote in (0, 1):
-        membership.apply(0, SetVote(vote), NOW_MS)
-        membership.seal(NOW_MS)
+    membership.apply(1, EndGame(), NOW_MS)
     assert membership.open_motions(NOW_MS) == {EndGame(): (1,)}
+    membership.apply(0, RenewEpoch(0), NOW_MS)
+    membership.seal(NOW_MS)
+    assert membership.approvals == ()
 
 
 def test_validator_displaces_only_its_own_approvals() -> None:
@@ -732,33 +715,12 @@ def test_repeated_request_of_a_candidate_or_validator_does_not_count_toward_the_
             assert membership.apply(slot, SetVote(vote), NOW_MS) == DONE
 
 
-def test_repeated_approval_admits_an_applicant_once_departures_have_made_it_a_quorum() -> None:
-    membership, newcomer = make_membership(4), make_member("carla")
-    for slot in (0, 1):
-        assert membership.approve(slot, newcomer) == DONE
-    for slot in (2, 3):
-        assert membership.apply(slot, SetVote(0), NOW_MS) == DONE
-    membership.seal(NOW_MS)
-    assert membership.approve(0, newcomer) == 4
-
-
 def test_member_cannot_keep_an_applicant_out_by_registering_its_dealing_key() -> None:
     membership, newcomer = make_membership(2, followers=1), make_member("carla")
     assert membership.approve(0, newcomer) == DONE
-    copy = NextKeys(1, key_of("own"), newcomer.dealing_key, NO_PROOF)
+    copy = next_keys(1, key_of("own"), newcomer.dealing_key)
     assert membership.apply(2, copy, NOW_MS) == DONE
     assert membership.approve(1, newcomer) == 3
-
-
-def test_key_proof_is_valid_only_for_its_key_member_and_table() -> None:
-    signer, identity, chain_id = SigningKey(bytes(32)), key_of("anna"), digest("chain", b"1")
-    proof = signer.sign(key_proof_bytes(signer.public_key, identity, chain_id))
-    assert not is_key_proven(signer.public_key, b"", identity, chain_id, lambda *_signed: True)
-    assert is_key_proven(signer.public_key, proof, identity, chain_id, verify)
-    assert not is_key_proven(signer.public_key, proof, key_of("ben"), chain_id, verify)
-    assert not is_key_proven(signer.public_key, proof, identity, digest("chain", b"2"), verify)
-    for other_key in (key_of("other"), bytes(32)):
-        assert not is_key_proven(other_key, proof, identity, chain_id, verify)
 
 
 def test_removed_member_is_no_candidate_and_is_discharged_once_its_vote_is_not_needed() -> None:
@@ -780,10 +742,6 @@ def test_snapshot_with_an_invalid_name_or_validator_list_is_refused() -> None:
     ):
         with pytest.raises(DecodeError, match=match):
             Membership.from_leaves(forged.leaves())
-
-
-def test_next_key_of_small_order_is_refused_whatever_its_proof() -> None:
-    assert not is_key_proven(bytes(32), NO_PROOF, key_of("ann"), bytes(32), lambda *_signed: True)
 
 
 def test_only_a_computer_with_the_mark_in_its_name_is_the_table() -> None:

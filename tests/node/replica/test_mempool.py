@@ -13,6 +13,7 @@ from consensus.encoding import digest, encode
 from consensus.protocol.messages import ACTION_BYTES_MAX
 from node.game.operations import PlaceBet, PlaceBets, Ready, Roll
 from node.game.players import Account
+from node.replica.genesis import MemberKeys
 from node.replica.membership import Admit, Membership, new_member
 from node.replica.mempool import (
     ACTIONS_AHEAD_MAX,
@@ -37,7 +38,7 @@ class CountingVerify:
 
 
 MEMBERS = [
-    new_member(key.public_key, f"player {slot}", key.public_key, bytes(32), votes=True)
+    new_member(MemberKeys(key.public_key, key.public_key, bytes(32), f"player {slot}"), votes=True)
     for slot, key in enumerate(KEYS)
 ]
 ROSTER = Membership.genesis(MEMBERS, range(len(MEMBERS)))

@@ -48,11 +48,25 @@ def forge_result(
     The block's header has the height `claimed`, if that is given. By default, the summary is
     the state's own.
     """
-    state = replace(state, position=replace(state.position, height=height))
+    position, game = replace(state.position, height=height, view=view), state.game.fork()
+    game.height, game.time_ms = height, position.time_ms
+    state = replace(state, position=position, game=game)
     roots = state_roots(state.position, state.closed, state.game, state.membership, state.beacon)
     root, zero, n = roots.root(), bytes(32), len(signers)
     header = Header(
-        1, table.chain_id, 0, view, claimed or height, 1, 8, zero, 0, 0, zero, root, zero
+        1,
+        table.chain_id,
+        0,
+        view,
+        claimed or height,
+        position.time_ms,
+        8,
+        zero,
+        0,
+        0,
+        zero,
+        root,
+        zero,
     )
     hashed = block_hash(encode(header))
     payload = encode((VoteKind.FINALIZE, 0, view, hashed))

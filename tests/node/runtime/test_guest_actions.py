@@ -9,6 +9,7 @@ from consensus.crypto.signing import SigningKey
 from node.errors import ErrorCode, OperatorError
 from node.game.operations import Operation, Sit, TakeDown
 from node.game.receipts import DONE, BlockResult, ReceiptCode
+from node.replica.genesis import MemberKeys
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, GUEST_ACTIONS_AHEAD_MAX
 from node.replica.membership import Membership, new_member
 from node.replica.mempool import Action, sign_action
@@ -101,7 +102,7 @@ def test_action_that_is_too_large_for_a_guest_is_not_cached() -> None:
 
 async def test_waiting_action_of_a_removed_guest_is_refused(autojump_clock: trio.abc.Clock) -> None:
     guest_actions = GuestActions(lambda: None)
-    member = new_member(KEY.public_key, "Ann", KEY.public_key, bytes(32), votes=False)
+    member = new_member(MemberKeys(KEY.public_key, KEY.public_key, bytes(32), "Ann"), votes=False)
 
     async def remove() -> None:
         for removed in (0, 1):

@@ -335,9 +335,9 @@ async def test_halted_node_reports_the_reason_refuses_input_and_still_serves_sta
     machine = ScriptedReplica(submit=[[Halt("state root differs at height 9")]])
     async with running(machine, size=2) as runtime:
         link = await connect_as_peer(runtime)
-        with pytest.raises(OperatorError, match="halted: state root differs at height 9"):
+        with pytest.raises(OperatorError, match="disagrees with the others"):
             await runtime.submit([Ready(1)])
-        with pytest.raises(OperatorError, match="halted: state root differs at height 9"):
+        with pytest.raises(OperatorError, match="disagrees with the others"):
             await runtime.submit([Ready(1)])
         with contextlib.suppress(Exception):
             await link.send([b"x"])

@@ -62,6 +62,7 @@ export function blockedReason(game) {
   if (game.isRemoved)
     return t(game.isReplaced ? "table.status.replaced.title" : "table.status.removed.title");
   if (game.view.ended) return t("table.status.ended.title");
+  if (game.isHalted) return t("table.status.halted.title");
   if (game.isCutOff) return t("table.status.cutOff.title");
   if (game.rolling) return t("table.blocked.rolling");
   if (game.waitingFor.length)

@@ -81,6 +81,7 @@ export function buildGame(state) {
     areOthersReady: !awaitsTimer && totals.betting <= Number(Boolean(me?.seated && !me.ready)),
     waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
     // The owner is told more, in the question whether to continue.
+    isHalted: isOwner && Boolean(view.halt_text),
     isCutOff: state.service === "cut_off" && !view.ended && !(isOwner && hasControls),
     isLeftBehind:
       isOwner && hasControls && (Boolean(view.offer) || view.next_game.declined.length > 0),

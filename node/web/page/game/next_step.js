@@ -54,6 +54,7 @@ export function nextStep(game, ui) {
   if (outageOf(game) === "expired") return ["expired"];
   if (game.isRemoved) return ["removed"];
   if (game.view.ended) return ["ended"];
+  if (game.isHalted && !game.connectionError) return ["halted"];
   if (game.connectionError || !game.isMember) return [outageOf(game) || "reconnecting"];
   if (game.isCutOff) return ["reconnecting"];
   if (game.waitingFor.length && game.isLeftBehind) return ["leftBehind"];

@@ -1,6 +1,6 @@
 /** @file Chooses the status text and the countdown from the game model. */
 
-import { aboutPlayer, formatList, formatNames, memberName } from "../lib/format.js";
+import { aboutPlayer, formatList, formatNames, memberName, nodeText } from "../lib/format.js";
 import { app } from "../lib/store.js";
 import { total } from "../lib/total.js";
 import { isBigScreen } from "../lib/viewer.js";
@@ -185,6 +185,7 @@ function noticeTexts(game, key) {
     pausedBy: memberName(game.view.paused_by),
     name: formatNames(names),
     count: names.length,
+    reason: nodeText(game.view.halt_text),
   };
   return [t(`table.status.${key}.title`, values), t(`table.status.${key}.hint`, values)];
 }
@@ -235,6 +236,7 @@ function noticeKey(game) {
   if (game.view.match?.is_over) return ""; // The last roll stays until the podium.
   if (game.view.ended) return game.view.minutes_left === 0 ? "timeUp" : "ended";
   if (game.connectionError) return outageOf(game);
+  if (game.isHalted) return "halted";
   if (!game.isMember && !isBigScreen) return "syncing";
   if (game.waitingFor.length && game.isLeftBehind) return "leftBehind";
   if (game.waitingFor.length && !game.view.height) return "starting";

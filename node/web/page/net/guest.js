@@ -27,6 +27,7 @@ const IS_GUEST = 1;
 const SEED_BYTES = 32;
 const SIGNATURE_BYTES = 64;
 const NO_PROOF = new Uint8Array(); // Only a computer proves that it holds its consensus key.
+const NO_BINDING = new Uint8Array(); // Only a computer signs its consensus and dealing keys.
 
 const randomSeed = () => crypto.getRandomValues(new Uint8Array(SEED_BYTES));
 
@@ -155,7 +156,7 @@ export function askForSeat(name, onReply) {
   remember("seat", seed);
   // Guests never vote or deal, but every member record must contain keys for both.
   const voteKey = publicKey(digest("guest/vote", secret));
-  const member = [key, voteKey, digest("guest/deal", secret), name];
+  const member = [key, voteKey, digest("guest/deal", secret), name, NO_BINDING];
   const envelope = toBase64(signEnvelope(JOIN, encode([member, IS_GUEST, NO_PROOF])));
   const request = { envelope, chain, new_seat: isNewSeat };
   openJoin = { subject, request, stop: new AbortController() };

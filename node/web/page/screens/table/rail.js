@@ -15,6 +15,7 @@ import { op, submit } from "../../game/operations.js";
 import { countdownOf } from "../../game/stickman.js";
 import { chips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
+import { post } from "../../panels/actions.js";
 import { openStalled } from "../../panels/next_game.js";
 import { t } from "../../texts/catalog.js";
 import { $, h, patch } from "../../ui/dom.js";
@@ -82,6 +83,7 @@ const ACTIONS = {
   ...PROMPTED_ACTIONS,
   paused: openStalled,
   leftBehind: openStalled,
+  halted: () => post("leave"),
   tool: () => selectTool(null),
 };
 

@@ -1,0 +1,329 @@
+"""A node checks the state that earlier validators have certified (PROTOCOL 10.1)."""
+
+from collections.abc import Callable
+from typing import get_args
+
+import pytest
+from msgspec.structs import replace
+
+from consensus.protocol.effects import Halt
+from netsim.byzantine.false_states import FORGERS, YEAR_MS, Handover
+from netsim.byzantine.former_house import FalseHistory
+from netsim.scenario.cheats import StatePart
+from node.game.craps.bets import CrapsBet
+from node.game.operations import CreateSession, PlaceBet, Sit
+from node.game.params import JoinRule
+from node.game.pause import Pause
+from node.game.receipts import DONE
+from node.game.session import CROWD_MS_MAX, GameSession
+from node.replica import replica as replica_module, state_check, state_sync
+from node.replica.effects import Submission
+from node.replica.key_binding import BoundKeys, bind_keys
+from node.replica.membership import (
+    Approval,
+    EndGame,
+    JoinRequest,
+    Member,
+    Remove,
+    RenewEpoch,
+    SetVote,
+)
+from node.replica.replica import Replica
+from node.replica.state import ChainState
+from node.replica.state_check import check_descent
+from tests.harness.craps_cluster import CRAPS, CrapsCluster, wait
+
+BEN, ANNA, CARLA = range(3)
+"""Ben runs the table alone, Anna downloads its state, and Carla is away."""
+Forge = Callable[[Handover], None]
+
+REASONS: dict[StatePart, str] = {
+    "epoch": "a block of epoch 0 has a state of epoch 2",
+    "validators": "other validators than those of epoch 1",
+    "validators-without-seal": "other validators than those of epoch 0",
+    "height": "not at the height",
+    "flags": "not at the height",
+    "leader-seed": "not at the height",
+    "secrets": "starts with dice secrets",
+    "consensus-key": "member 1 has keys that it has not signed",
+    "dealing-key": "member 1 has keys that it has not signed",
+    "next-consensus-key": "member 1 has keys that it has not signed",
+    "next-dealing-key": "member 1 has keys that it has not signed",
+    "first-keys": "member 1 has keys that it has not signed",
+    "previous-keys": "member 1 has keys that it has not signed",
+    "identity": "member 1 has been replaced",
+    "motion": "starts with approvals",
+    "admission": "starts with approvals",
+    "absence-report": "starts with approvals or reports",
+    "wish-to-vote": "a validator that is due to lose its vote",
+    "vote-requests": "member 1 must wait longer for a vote",
+    "epoch-start": "a false start time",
+    "rate-limit": "member 1 must wait longer to act",
+    "sequence-number": "actions of member 1 could be executed a second time",
+    "timers": "has a counter, timer or shooter",
+    "pause": "paused by nobody",
+    "ledger": "do not add up",
+}
+
+
+def house_table(newcomers: int = 2) -> CrapsCluster:
+    """Return a table that Ben has run alone, and at which Anna has two sessions to choose from."""
+    table = CrapsCluster(1, seed=1, newcomers=newcomers, damaged=[ANNA])  # She leaves its chain.
+    for newcomer in range(1, 1 + newcomers):
+        table.join(newcomer)
+    for operation in CreateSession(CRAPS), CreateSession(CRAPS), Sit(0):
+        assert not table.submit_and_wait(ANNA, operation).code
+    assert table.submit_and_wait(ANNA, PlaceBet(0, CrapsBet.PASS, 0, 10)) == DONE
+    wait(table, 1_000)
+    for away in range(CARLA, 1 + newcomers):
+        table.network.crash(away)
+    return table
+
+
+def offer(table: CrapsCluster, history: FalseHistory) -> str:
+    """Let Anna download the state, and return why her node halts, or ""."""
+    anna = table.replicas[ANNA]
+    history.announce()
+    wait(table, 1_000)
+    return anna.status().halted
+
+
+def halt_reason(forge: Forge) -> str:
+    table = house_table()
+    reason = offer(table, FalseHistory(table, ANNA, forge))
+    assert bool(reason) == table.replicas[ANNA].is_record_false == (not table.state_synced)
+    return reason
+
+
+def test_handover_without_a_false_part_is_adopted() -> None:
+    table = house_table()
+    assert offer(table, FalseHistory(table, ANNA, lambda _handover: None)) == ""
+    assert table.state_synced == [ANNA]
+    assert table.replicas[ANNA].is_validator
+
+
+@pytest.mark.parametrize("part", get_args(StatePart))
+def test_node_halts_at_a_state_with_a_false_part(part: StatePart) -> None:
+    assert REASONS[part] in halt_reason(FORGERS[part])
+
+
+def session(handover: Handover) -> GameSession:
+    return handover.game._writable_session(0)
+
+
+def assigning(part_of: Callable[[Handover], object]) -> Callable[..., Forge]:
+    """Return a function that makes a forgery from new values for the fields of one part."""
+
+    def with_fields(**fields: object) -> Forge:
+        def forge(handover: Handover) -> None:
+            for name, value in fields.items():
+                setattr(part_of(handover), name, value)
+
+        return forge
+
+    return with_fields
+
+
+in_session = assigning(session)
+in_membership = assigning(lambda handover: handover.membership)
+in_account = assigning(lambda handover: handover.account)
+
+
+def mid_epoch(forge: Forge) -> Forge:
+    """Return a forgery of an ordinary block's state, at which Ben is still the only validator."""
+
+    def forge_without_seal(handover: Handover) -> None:
+        handover.membership.validator_slots = (BEN,)
+        handover.undo_seal()
+        forge(handover)
+
+    return forge_without_seal
+
+
+def give_carla_a_planted_key(handover: Handover) -> None:
+    keys = replace(handover.membership.members[CARLA].keys, dealing_key=bytes(32))
+    handover.change(CARLA, next_keys=keys)
+
+
+def copy_annas_key(handover: Handover) -> None:
+    """Ben's accomplice binds Anna's consensus key, which would be listed twice at the next seal."""
+    key = handover.accomplice
+    public = handover.member.consensus_key, bytes(32)
+    keys = BoundKeys(*public, bind_keys(key, *public))
+    handover.change(CARLA, identity=key.public_key, keys=keys, next_keys=keys)
+
+
+def hide_previous_validator(handover: Handover) -> None:
+    handover.change(BEN, previous_keys=())
+
+
+def repeat_serial(handover: Handover) -> None:
+    session(handover).serial = handover.game.session_in(1).serial
+
+
+def empty_the_bank(handover: Handover) -> None:
+    handover.account.chips += handover.game.bank
+    handover.game.treasury.bank = 0
+
+
+def delay_game(handover: Handover) -> None:
+    handover.game.time_ms -= 1
+
+
+def resume_later(handover: Handover) -> None:
+    handover.game.pause = Pause(resumed_ms=handover.position.time_ms + 1)
+
+
+def add_sessions(handover: Handover) -> None:
+    for slot in range(2, handover.game.params.max_sessions + 1):
+        handover.game._put_session(slot, None)
+
+
+def request_without_approver(handover: Handover) -> None:
+    handover.membership.join_requests = (JoinRequest(handover.member, ()),)
+
+
+RELATIVES: dict[str, tuple[Forge, str]] = {
+    "another computer's key": (give_carla_a_planted_key, "member 2 has keys that it has not"),
+    "a copied key": (copy_annas_key, "member 2 has the consensus key of another member"),
+    "a hidden validator": (hide_previous_validator, "other validators than those of epoch 0"),
+    "a due renewal": (in_membership(_must_renew=True), "due to end as it starts"),
+    "a due end": (in_membership(_must_end=True), "due to end as it starts"),
+    "a convicted validator": (lambda h: h.change(ANNA, offence=1), "due to lose its vote"),
+    "the table's vote requests": (in_membership(_vote_owed_ms=2**60), "are held off"),
+    "a phone with a vote": (lambda h: h.change(ANNA, guest=1), "member 1 is a phone with a vote"),
+    "a name twice": (lambda h: h.change(CARLA, nickname="Player 1"), "the same name"),
+    "another name": (lambda h: h.change(CARLA, nickname="Dev"), "member 2 has been replaced"),
+    "an unknown sponsor": (lambda h: h.change(CARLA, sponsor=(3,)), "does not exist"),
+    "equal dice": (repeat_serial, "the same serial number"),
+    "too many sessions": (add_sessions, "more than 100 sessions"),
+    "too many rolls": (in_session(rolls=2**62), "has a counter, timer or shooter"),
+    "a later serial": (in_session(serial=2**62), "has a counter, timer or shooter"),
+    "no shooter": (in_session(dice=2**40), "has a counter, timer or shooter"),
+    "no creator": (in_session(creator=3), "has a counter, timer or shooter"),
+    "a quick roll": (in_session(is_quick=True), "has a counter, timer or shooter"),
+    "an endless window": (in_session(crowd_ms=CROWD_MS_MAX + 1), "has a counter, timer or shooter"),
+    "a malformed session": (in_session(game=-1), "the state is malformed"),
+    "too many actions": (in_account(seq=2**62), "a false count of actions or bets"),
+    "hidden bets": (in_account(open_bets=0), "a false count of actions or bets"),
+    "an empty bank": (empty_the_bank, "the bank cannot pay"),
+    "the game's time": (delay_game, "another height or time"),
+    "a later resumption": (resume_later, "starts in the future"),
+    "an end without a seal": (mid_epoch(in_membership(has_ended=True)), "without a seal"),
+    "a later start": (mid_epoch(in_membership(start_ms=2**60)), "are held off"),
+    "a request without approver": (
+        mid_epoch(request_without_approver),
+        "a join request is invalid",
+    ),
+    "a follower's approval": (
+        mid_epoch(in_membership(approvals=(Approval(ANNA, EndGame(), 0),))),
+        "member 1 cannot have given its approval",
+    ),
+    "a lasting approval": (
+        mid_epoch(in_membership(approvals=(Approval(BEN, EndGame(), 100 * YEAR_MS),))),
+        "member 0 cannot have given its approval",
+    ),
+    "the removal of nobody": (
+        mid_epoch(in_membership(approvals=(Approval(BEN, Remove(3), 0),))),
+        "member 0 cannot have given its approval",
+    ),
+}
+
+
+@pytest.mark.parametrize("name", RELATIVES)
+def test_node_halts_at_any_other_state_that_valid_blocks_cannot_produce(name: str) -> None:
+    forge, reason = RELATIVES[name]
+    assert reason in halt_reason(forge)
+
+
+def test_ordinary_state_without_a_false_part_is_adopted() -> None:
+    assert halt_reason(mid_epoch(lambda _handover: None)) == ""
+
+
+def test_node_halts_at_a_height_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(state_check, "HEIGHT_MAX", state_sync.SYNC_LAG_BLOCKS)
+    assert "is above the limit" in halt_reason(lambda _handover: None)
+
+
+def test_later_state_keeps_the_members_removals_and_convictions_of_a_known_one() -> None:
+    true = house_table().replicas[BEN].final
+
+    def with_members(*members: Member, **fields: bool) -> ChainState:
+        return replace(true, membership=replace(true.membership, members=members, **fields))
+
+    ben, anna, carla = true.membership.members
+    closed = true.game.fork()
+    closed.params = replace(closed.params, join_rule=JoinRule.CLOSED)
+    known_states = {
+        "has been undone": with_members(ben, anna, replace(carla, removed=1)),
+        "conviction of member 2": with_members(ben, anna, replace(carla, offence=1)),
+        "from 4 to 3 members": with_members(ben, anna, carla, carla),
+        "from 2 to 3 members": replace(with_members(ben, anna), game=closed),
+        "no state can follow": with_members(ben, anna, carla, has_ended=True),
+        "at this time": replace(true, position=replace(true.position, time_ms=true.time_ms + 1)),
+    }
+    assert check_descent(true, true) == ""
+    for reason, known in known_states.items():
+        assert reason in check_descent(true, known)
+
+
+def test_node_that_has_seen_a_false_state_signs_nothing_even_after_a_restart(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    """A table with large blocks syncs over a distance at which a new replica would not."""
+    table = house_table()
+    reason = offer(table, FalseHistory(table, ANNA, FORGERS["secrets"]))
+    monkeypatch.setattr(state_sync, "SYNC_LAG_BLOCKS", 10 * state_sync.SYNC_LAG_BLOCKS)
+    disk, now = table.network.hosts[ANNA].disk, table.network.clock(ANNA)
+    restarted = Replica(table.replicas[ANNA].setup, disk.load(), disk.block)
+    assert Halt(reason) in restarted.start(now)
+    bet = Submission(0, PlaceBet(0, CrapsBet.FIELD, 0, 10))
+    assert restarted.submit([bet], now) == []
+    assert restarted.deadline_ms is None
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("is_detected", [False, True])
+def test_node_restored_from_a_backup_accepts_a_state_with_keys_that_it_has_lost(
+    monkeypatch: pytest.MonkeyPatch, *, is_detected: bool
+) -> None:
+    monkeypatch.setattr(state_sync, "SYNC_LAG_BLOCKS", 12)
+    monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", 6)
+    table = CrapsCluster(4, seed=2, damaged=[3])
+    disk = table.network.hosts[3].disk
+    backup = disk.copy(len(disk.records))
+    for operation in SetVote(1), SetVote(1), RenewEpoch(0):
+        assert table.submit_and_wait(3, operation) == DONE
+    table.play(3, limit_ms=300_000)
+    member = table.replicas[0].final.membership.members[3]
+    assert member.keys != member.as_founder().keys
+    table.network.crash(3)
+    disk.restore(backup)
+    disk.is_copy = is_detected
+    table.network.boot(3)
+    table.run_until(lambda: table.state_synced == [3])
+    wait(table, 1_000)
+    assert table.replicas[3].final.membership.members[3].keys == member.keys
+
+
+def test_approval_of_a_motion_outlasts_a_change_of_epoch() -> None:
+    """Otherwise a member could fend off its removal by asking for new epochs."""
+    table = CrapsCluster(4, seed=3)
+    assert table.submit_and_wait(0, Remove(3)) == DONE
+    assert table.submit_and_wait(3, RenewEpoch(0)) == DONE
+    wait(table, 1_000)
+    final = table.replicas[1].final
+    assert final.membership.epoch == 1
+    assert final.membership.open_motions(final.time_ms) == {Remove(3): (0,)}
+
+
+@pytest.mark.slow
+def test_absent_validator_is_reported_again_in_the_next_epoch() -> None:
+    table = CrapsCluster(4, seed=3)
+    table.network.crash(3)
+    wait(table, 150_000)
+    assert table.replicas[0].final.membership.is_inactive(3)
+    assert table.submit_and_wait(0, RenewEpoch(0)) == DONE
+    wait(table, 3_000)
+    membership = table.replicas[0].final.membership
+    assert (membership.epoch, membership.is_inactive(3)) == (1, True)
