@@ -13,6 +13,8 @@ the state, or "".
 
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from consensus.beacon.state import BeaconState
 from consensus.crypto.signing import Verify, is_acceptable_key, key_id
 from consensus.light_client import TrustedEpoch
@@ -31,6 +33,7 @@ from node.replica.membership import (
     Member,
     Membership,
     Removal,
+    new_member,
 )
 from node.replica.mempool import ACTIONS_AHEAD_MAX, OPERATIONS_PER_ACTION_MAX
 from node.replica.names import validate_name
@@ -126,9 +129,10 @@ def _check_contents(state: ChainState) -> str:
 
 
 def _problems_of(state: ChainState) -> Iterator[str]:
+    verify = state.beacon.context.verify
     yield from _membership_problems(state)
-    yield from _key_problems(state.membership, state.beacon.context.verify)
-    yield from _approval_problems(state.membership, state.time_ms)
+    yield from _key_problems(state.membership, verify)
+    yield from _approval_problems(state.membership, state.time_ms, verify)
     yield from _game_problems(state.game)
 
 
@@ -177,15 +181,27 @@ def _has_own_keys(computer: Member, verify: Verify) -> bool:
     )
 
 
-def _approval_problems(membership: Membership, time_ms: int) -> Iterator[str]:
+def _is_unchanged(member: Member) -> bool:
+    """Return True if the record has nothing but what a join request and its approval state."""
+    new = new_member(member.as_founder(), votes=False, stack=member.opening_stack)
+    return member == replace(new, guest=member.guest, replaces=member.replaces)
+
+
+def _is_valid_applicant(applicant: Member, members: Sequence[Member], verify: Verify) -> bool:
+    """Check the record in a join request, which an approval by id makes a member unverified."""
+    return (
+        _is_unchanged(applicant)
+        and _are_members(applicant.replaces, members)
+        and not validate_name("nickname", applicant.nickname)
+        and (bool(applicant.guest) or _has_own_keys(applicant, verify))
+    )
+
+
+def _approval_problems(membership: Membership, time_ms: int, verify: Verify) -> Iterator[str]:
     members, validators = membership.members, membership.validator_slots
     for request in membership.join_requests:
-        applicant = request.member
         is_approved = request.approvers and all(slot in validators for slot in request.approvers)
-        is_well_formed = _are_members(applicant.replaces, members) and not validate_name(
-            "nickname", applicant.nickname
-        )
-        if not (is_approved and is_well_formed):
+        if not (is_approved and _is_valid_applicant(request.member, members, verify)):
             yield "a join request is invalid, or no validator has approved it"
     for approval in membership.approvals:
         targets = approval.motion.slots if isinstance(approval.motion, Removal) else ()

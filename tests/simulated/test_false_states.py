@@ -18,6 +18,7 @@ from node.game.receipts import DONE
 from node.game.session import CROWD_MS_MAX, GameSession
 from node.replica import replica as replica_module, state_check, state_sync
 from node.replica.effects import Submission
+from node.replica.genesis import MemberKeys
 from node.replica.key_binding import BoundKeys, bind_keys
 from node.replica.membership import (
     Approval,
@@ -27,6 +28,7 @@ from node.replica.membership import (
     Remove,
     RenewEpoch,
     SetVote,
+    new_member,
 )
 from node.replica.replica import Replica
 from node.replica.state import ChainState
@@ -183,6 +185,19 @@ def request_without_approver(handover: Handover) -> None:
     handover.membership.join_requests = (JoinRequest(handover.member, ()),)
 
 
+def requesting(*, is_signed: bool = True, **fields: object) -> Forge:
+    """Return a forgery with a join request, which a valid block can then approve by its id."""
+
+    def forge(handover: Handover) -> None:
+        key = handover.accomplice
+        public = key.public_key, bytes(32)
+        binding = bind_keys(key, *public) if is_signed else handover.member.keys.binding
+        applicant = new_member(MemberKeys(key.public_key, *public, "Dev", binding), votes=False)
+        handover.membership.join_requests = (JoinRequest(replace(applicant, **fields), (BEN,)),)
+
+    return mid_epoch(forge)
+
+
 RELATIVES: dict[str, tuple[Forge, str]] = {
     "another computer's key": (give_carla_a_planted_key, "member 2 has keys that it has not"),
     "a copied key": (copy_annas_key, "member 2 has the consensus key of another member"),
@@ -227,6 +242,13 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
         mid_epoch(in_membership(approvals=(Approval(BEN, Remove(3), 0),))),
         "member 0 cannot have given its approval",
     ),
+    "an applicant's keys": (requesting(is_signed=False), "a join request is invalid"),
+    "an applicant's next keys": (
+        requesting(next_keys=BoundKeys(bytes(32), bytes(32))),
+        "a join request is invalid",
+    ),
+    "an applicant's wish to vote": (requesting(wants_vote=1), "a join request is invalid"),
+    "an applicant's conviction": (requesting(offence=1), "a join request is invalid"),
 }
 
 
@@ -234,6 +256,10 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
 def test_node_halts_at_any_other_state_that_valid_blocks_cannot_produce(name: str) -> None:
     forge, reason = RELATIVES[name]
     assert reason in halt_reason(forge)
+
+
+def test_state_with_the_request_of_a_true_applicant_is_adopted() -> None:
+    assert halt_reason(requesting()) == ""
 
 
 def test_ordinary_state_without_a_false_part_is_adopted() -> None:
