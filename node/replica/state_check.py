@@ -28,6 +28,8 @@ from node.replica.genesis import Descriptor
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, guest_charge_ms
 from node.replica.membership import (
     MEMBER_VOTE_REQUESTS,
+    OFFENCES,
+    TABLE_VALIDATORS_MAX,
     TABLE_VOTE_REQUESTS,
     VALIDATORS_MIN,
     Member,
@@ -156,6 +158,20 @@ def _membership_problems(state: ChainState) -> Iterator[str]:
             yield f"member {slot} must wait longer for a vote than the rules allow"
         if not _are_members((*member.replaces, *member.sponsor, *member.reported_absent), members):
             yield f"member {slot} refers to a member that does not exist"
+        if not _is_possible(slot, members):
+            yield f"member {slot} has a record that no operations can produce"
+    if sum(len(member.previous_keys) for member in members) > TABLE_VALIDATORS_MAX:
+        yield f"the previous epoch had more than {TABLE_VALIDATORS_MAX} validators"
+
+
+def _is_possible(slot: int, members: Sequence[Member]) -> bool:
+    member = members[slot]
+    if not member.guest:
+        return not member.replaces and member.offence in {0, *OFFENCES}
+    # No seal resets a guest's record, so anything else in it would outlast the epoch.
+    return _is_unchanged(replace(member, removed=0, sponsor=())) and all(
+        old < slot and members[old].is_removed_guest for old in member.replaces
+    )
 
 
 def _are_members(slots: Sequence[int], members: Sequence[Member]) -> bool:

@@ -1,11 +1,13 @@
 """A node checks the state that earlier validators have certified (PROTOCOL 10.1)."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import get_args
 
 import pytest
 from msgspec.structs import replace
 
+from consensus.encoding import digest
 from consensus.protocol.effects import Halt
 from netsim.byzantine.false_states import FORGERS, YEAR_MS, Handover
 from netsim.byzantine.former_house import FalseHistory
@@ -21,6 +23,7 @@ from node.replica.effects import Submission
 from node.replica.genesis import MemberKeys
 from node.replica.key_binding import BoundKeys, bind_keys
 from node.replica.membership import (
+    TABLE_VALIDATORS_MAX,
     Approval,
     EndGame,
     JoinRequest,
@@ -198,6 +201,33 @@ def requesting(*, is_signed: bool = True, **fields: object) -> Forge:
     return mid_epoch(forge)
 
 
+def with_phone(forge: Callable[[Handover, int], None]) -> Forge:
+    """Return a forgery that seats a phone, and then calls `forge` with its slot."""
+
+    def forge_with_phone(handover: Handover) -> None:
+        key = handover.accomplice.public_key
+        phone = new_member(MemberKeys(key, key, bytes(32), "Dev", b""), votes=False)
+        handover.game.admit(0)
+        forge(handover, handover.membership._add(replace(phone, guest=1)))
+
+    return mid_epoch(forge_with_phone)
+
+
+def give_phone_bens_key(handover: Handover, phone: int) -> None:
+    """After the next seal, the previous validators would have one key twice."""
+    handover.change(phone, previous_keys=(handover.membership.members[BEN].keys,))
+
+
+def add_previous_validators(table: CrapsCluster, handover: Handover) -> None:
+    for number in range(TABLE_VALIDATORS_MAX + 1):
+        key = table._make_signer(digest("computer", bytes([number])))
+        public = key.public_key, bytes(32)
+        keys = MemberKeys(key.public_key, *public, f"Dev {number}", bind_keys(key, *public))
+        computer = new_member(keys, votes=False)
+        handover.game.admit(0)
+        handover.membership._add(replace(computer, previous_keys=(computer.keys,)))
+
+
 RELATIVES: dict[str, tuple[Forge, str]] = {
     "another computer's key": (give_carla_a_planted_key, "member 2 has keys that it has not"),
     "a copied key": (copy_annas_key, "member 2 has the consensus key of another member"),
@@ -249,6 +279,19 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
     ),
     "an applicant's wish to vote": (requesting(wants_vote=1), "a join request is invalid"),
     "an applicant's conviction": (requesting(offence=1), "a join request is invalid"),
+    "a record of a phone that voted": (with_phone(give_phone_bens_key), "member 3 has a record"),
+    "a record that replaces itself": (
+        with_phone(lambda h, phone: h.change(phone, replaces=(phone,))),
+        "member 3 has a record",
+    ),
+    "a record that replaces a computer": (
+        with_phone(lambda h, phone: h.change(phone, replaces=(ANNA,))),
+        "member 3 has a record",
+    ),
+    "a record with an unknown offence": (
+        lambda h: h.change(CARLA, offence=5),
+        "member 2 has a record",
+    ),
 }
 
 
@@ -260,6 +303,16 @@ def test_node_halts_at_any_other_state_that_valid_blocks_cannot_produce(name: st
 
 def test_state_with_the_request_of_a_true_applicant_is_adopted() -> None:
     assert halt_reason(requesting()) == ""
+
+
+def test_record_of_a_true_phone_is_adopted() -> None:
+    assert halt_reason(with_phone(lambda _handover, _phone: None)) == ""
+
+
+def test_node_halts_at_a_record_of_too_many_previous_validators() -> None:
+    table = house_table()
+    history = FalseHistory(table, ANNA, mid_epoch(partial(add_previous_validators, table)))
+    assert "the previous epoch had more than 64 validators" in offer(table, history)
 
 
 def test_ordinary_state_without_a_false_part_is_adopted() -> None:
