@@ -871,7 +871,7 @@ def parse_session(
             board or bet for which the rules are not defined.
     """
     fields = decode_as(leaf, _SessionLeaf)
-    if fields.game not in rules or not Phase.OPEN <= fields.phase <= Phase.CLOSED:
+    if fields.game not in rules or fields.phase not in {Phase.OPEN, Phase.BETTING, Phase.CLOSED}:
         raise DecodeError(f"invalid session of game {fields.game} in phase {fields.phase}")
     played, is_match = session_rules(params, rules[fields.game]), params.hands > 0
     flags = {"held": bool(fields.held), "is_quick": bool(fields.is_quick), "is_match": is_match}

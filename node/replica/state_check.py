@@ -22,7 +22,7 @@ from consensus.protocol.messages import ACTION_BYTES_MAX, BLOCK_TIME_MS_MAX, Blo
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS, action_cost_ms
 from node.game.rules import ordinal
-from node.game.session import CROWD_MS_MAX, GameSession
+from node.game.session import CROWD_MS_MAX, GameSession, Phase
 from node.game.state import GameState
 from node.replica.genesis import Descriptor
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, guest_charge_ms
@@ -235,6 +235,8 @@ def _game_problems(game: GameState) -> Iterator[str]:
     for session in sessions:
         if not _is_reachable(session, game):
             yield f"session {session.serial} has a counter, timer or shooter that it cannot have"
+        if (session.phase == Phase.OPEN) == session.needs_roll():
+            yield f"session {session.serial} is in a phase that does not fit its bets"
     has_pauser = bool(pause.pausers) or not pause.manual
     if not has_pauser or max(pause.pausers, default=0) >= len(game.accounts):
         yield "the table was paused by nobody"

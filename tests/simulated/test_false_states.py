@@ -4,10 +4,11 @@ from collections.abc import Callable
 from functools import partial
 from typing import get_args
 
+import cbor2
 import pytest
 from msgspec.structs import replace
 
-from consensus.encoding import digest
+from consensus.encoding import DecodeError, digest
 from consensus.protocol.effects import Halt
 from netsim.byzantine.false_states import FORGERS, YEAR_MS, Handover
 from netsim.byzantine.former_house import FalseHistory
@@ -17,7 +18,8 @@ from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.params import JoinRule
 from node.game.pause import Pause
 from node.game.receipts import DONE
-from node.game.session import CROWD_MS_MAX, GameSession
+from node.game.session import CROWD_MS_MAX, GameSession, Phase
+from node.game.state import GameState
 from node.replica import replica as replica_module, state_check, state_sync
 from node.replica.effects import Submission
 from node.replica.genesis import MemberKeys
@@ -228,6 +230,15 @@ def add_previous_validators(table: CrapsCluster, handover: Handover) -> None:
         handover.membership._add(replace(computer, previous_keys=(computer.keys,)))
 
 
+def leave_bets_in_open_session(handover: Handover) -> None:
+    """A new session could take its slot, and the bets would vanish from the ledger."""
+    session(handover).phase = Phase.OPEN
+
+
+def start_window_without_bets(handover: Handover) -> None:
+    handover.game._writable_session(1).phase = Phase.BETTING
+
+
 RELATIVES: dict[str, tuple[Forge, str]] = {
     "another computer's key": (give_carla_a_planted_key, "member 2 has keys that it has not"),
     "a copied key": (copy_annas_key, "member 2 has the consensus key of another member"),
@@ -292,6 +303,8 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
         lambda h: h.change(CARLA, offence=5),
         "member 2 has a record",
     ),
+    "an idle phase with bets": (leave_bets_in_open_session, "a phase that does not fit its bets"),
+    "a timed phase without bets": (start_window_without_bets, "a phase that does not fit its bets"),
 }
 
 
@@ -313,6 +326,18 @@ def test_node_halts_at_a_record_of_too_many_previous_validators() -> None:
     table = house_table()
     history = FalseHistory(table, ANNA, mid_epoch(partial(add_previous_validators, table)))
     assert "the previous epoch had more than 64 validators" in offer(table, history)
+
+
+def test_session_in_a_phase_that_ends_with_its_block_is_malformed() -> None:
+    game = house_table().replicas[BEN].final.game
+    leaves = game.leaves()
+    (leaf, seats), *others = leaves.sessions
+    fields = cbor2.loads(leaf)
+    assert fields[4] == Phase.BETTING
+    fields[4] = int(Phase.CLOSING)
+    forged = replace(leaves, sessions=((cbor2.dumps(fields), seats), *others))
+    with pytest.raises(DecodeError, match="in phase 3"):
+        GameState.from_leaves(game.params, forged)
 
 
 def test_ordinary_state_without_a_false_part_is_adopted() -> None:
