@@ -70,6 +70,7 @@ from node.replica.state import (
     chain_digest,
     decode_chain_leaf,
     decode_snapshot,
+    encode_snapshot,
 )
 from node.replica.state_check import check_certified, check_descent
 
@@ -649,7 +650,8 @@ class StateSync:
             state = decode_snapshot(snapshot, self._chain_context, is_trusted=True)
         except DecodeError as error:
             return f"the state is malformed: {error}"
-        if state.root != target.header.state_root:
+        # A session keeps the hashes of its seats' leaves, so the root alone would miss a change.
+        if state.root != target.header.state_root or encode_snapshot(state) != snapshot:
             return "the state is not in its canonical form"
         problem = check_certified(state, target.header, target.epoch, target.next_keys)
         return problem or check_descent(state, known) or state

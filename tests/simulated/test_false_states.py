@@ -6,7 +6,8 @@ from typing import get_args
 
 import cbor2
 import pytest
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
+from typing_extensions import override
 
 from consensus.encoding import DecodeError, digest
 from consensus.protocol.effects import Halt
@@ -18,6 +19,7 @@ from node.game.operations import CreateSession, PlaceBet, Sit
 from node.game.params import JoinRule
 from node.game.pause import Pause
 from node.game.receipts import DONE
+from node.game.seat import Seat
 from node.game.session import CROWD_MS_MAX, GameSession, Phase
 from node.game.state import GameState
 from node.replica import replica as replica_module, state_check, state_sync
@@ -239,6 +241,20 @@ def start_window_without_bets(handover: Handover) -> None:
     handover.game._writable_session(1).phase = Phase.BETTING
 
 
+class SeatWithRepeatedBets(Seat):
+    """It decodes like a true seat, so the node's next snapshot would have another root."""
+
+    @override
+    def leaf(self) -> bytes:
+        *fields, bets = cbor2.loads(super().leaf())
+        return cbor2.dumps([*fields, 2 * bets])
+
+
+def repeat_bets(handover: Handover) -> None:
+    seat = session(handover).writable_seat(0)
+    session(handover).seats[0] = SeatWithRepeatedBets(*astuple(seat))
+
+
 RELATIVES: dict[str, tuple[Forge, str]] = {
     "another computer's key": (give_carla_a_planted_key, "member 2 has keys that it has not"),
     "a copied key": (copy_annas_key, "member 2 has the consensus key of another member"),
@@ -305,6 +321,7 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
     ),
     "an idle phase with bets": (leave_bets_in_open_session, "a phase that does not fit its bets"),
     "a timed phase without bets": (start_window_without_bets, "a phase that does not fit its bets"),
+    "a bet listed twice": (repeat_bets, "not in its canonical form"),
 }
 
 
