@@ -29,6 +29,7 @@ from typing import Final
 
 import msgspec
 
+from consensus.encoding import INT_MAX
 from node.game.params import BASIS
 from node.game.players import Account
 from node.game.receipts import BetResult, Posting
@@ -52,7 +53,7 @@ class TreasuryManager(msgspec.Struct, eq=False, gc=False):
     prizes: int = 0
     """The sum of each bet's largest possible win; an upper bound of what the bank may owe."""
     vig: int = 0
-    """The total vig that the bank has collected."""
+    """The total vig that the bank has collected. Like `rake`, it saturates at `INT_MAX`."""
     rake: int = 0
     """The total rake that the bank has collected."""
 
@@ -165,8 +166,8 @@ class Payment:
             collected += row.lost + row.vig
             stakes += row.returned - row.profit  # Negative if the win pays the bet's next vig.
             won += row.profit - result.rake
-            treasury.vig += row.vig
-            treasury.rake += result.rake
+            treasury.vig = min(treasury.vig + row.vig, INT_MAX)
+            treasury.rake = min(treasury.rake + result.rake, INT_MAX)
             # A bet that moves also changes the bet at its new key.
             old_bets = {row.before: bet, row.key: seat.bets.get(row.key, NO_BET)}
             apply_settlement(seat.bets, row, self._now)

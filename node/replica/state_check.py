@@ -242,6 +242,8 @@ def _game_problems(game: GameState) -> Iterator[str]:
         yield "the table was paused by nobody"
     if max(pause.resumed_ms, game.clock.played_ms) > game.time_ms:
         yield "a timer of the table starts in the future"
+    if game.clock.hands > game.height * game.params.max_sessions:
+        yield "the match has had more hands than rolls"
     if not game.is_solvent():
         yield "the bank cannot pay the bets"
     yield from _account_problems(game, sessions)

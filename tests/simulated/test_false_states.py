@@ -9,13 +9,14 @@ import pytest
 from msgspec.structs import astuple, replace
 from typing_extensions import override
 
-from consensus.encoding import DecodeError, digest
+from consensus.encoding import INT_MAX, DecodeError, digest
 from consensus.protocol.effects import Halt
 from netsim.byzantine.false_states import FORGERS, YEAR_MS, Handover
 from netsim.byzantine.former_house import FalseHistory
 from netsim.scenario.cheats import StatePart
 from node.game.craps.bets import CrapsBet
-from node.game.operations import CreateSession, PlaceBet, Sit
+from node.game.game_clock import GameClock
+from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.params import JoinRule
 from node.game.pause import Pause
 from node.game.receipts import DONE
@@ -40,7 +41,7 @@ from node.replica.membership import (
 from node.replica.replica import Replica
 from node.replica.state import ChainState
 from node.replica.state_check import check_descent
-from tests.harness.craps_cluster import CRAPS, CrapsCluster, wait
+from tests.harness.craps_cluster import CRAPS, SCRIPTED_PARAMS, CrapsCluster, wait
 
 BEN, ANNA, CARLA = range(3)
 """Ben runs the table alone, Anna downloads its state, and Carla is away."""
@@ -255,6 +256,10 @@ def repeat_bets(handover: Handover) -> None:
     session(handover).seats[0] = SeatWithRepeatedBets(*astuple(seat))
 
 
+def play_too_many_hands(handover: Handover) -> None:
+    handover.game.clock = GameClock(hands=INT_MAX)
+
+
 RELATIVES: dict[str, tuple[Forge, str]] = {
     "another computer's key": (give_carla_a_planted_key, "member 2 has keys that it has not"),
     "a copied key": (copy_annas_key, "member 2 has the consensus key of another member"),
@@ -322,6 +327,7 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
     "an idle phase with bets": (leave_bets_in_open_session, "a phase that does not fit its bets"),
     "a timed phase without bets": (start_window_without_bets, "a phase that does not fit its bets"),
     "a bet listed twice": (repeat_bets, "not in its canonical form"),
+    "an overflow of hands": (play_too_many_hands, "more hands than rolls"),
 }
 
 
@@ -355,6 +361,23 @@ def test_session_in_a_phase_that_ends_with_its_block_is_malformed() -> None:
     forged = replace(leaves, sessions=((cbor2.dumps(fields), seats), *others))
     with pytest.raises(DecodeError, match="in phase 3"):
         GameState.from_leaves(game.params, forged)
+
+
+def test_totals_of_vig_and_rake_do_not_overflow() -> None:
+    """A node could not load its next snapshot."""
+    game = GameState.genesis(replace(SCRIPTED_PARAMS, rake_bp=1_000), 1)
+    game.treasury.vig = game.treasury.rake = INT_MAX
+    game.begin_block(1, 1, can_close=True)
+    for operation in Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 10):
+        assert not game.apply(0, operation, 0).code
+    for height in range(2, 50):
+        for bet in PlaceBet(0, CrapsBet.PASS, 0, 10), PlaceBet(0, CrapsBet.BUY, 4, 100):
+            game.apply(0, bet, 0)
+        assert game.apply(0, Roll(0), 0) == DONE
+        game.end_block()
+        game.begin_block(height, height, can_close=True)
+        game.settle(0, digest("seed", bytes([height])))
+    assert (game.treasury.vig, game.treasury.rake) == (INT_MAX, INT_MAX)
 
 
 def test_ordinary_state_without_a_false_part_is_adopted() -> None:
