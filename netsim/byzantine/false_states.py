@@ -8,7 +8,7 @@ function then falsifies one part of the state after that block.
 # ruff: noqa: SLF001
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
@@ -57,6 +57,7 @@ class Handover:
     beacon: BeaconState
     next_keys: tuple[bytes, ...]
     flags: BlockFlag = BlockFlag.SEAL
+    closed: dict[int, tuple[int, ...]] = field(default_factory=dict)
 
     @classmethod
     def after(
@@ -82,7 +83,7 @@ class Handover:
     def state(self) -> ChainState:
         """Return the state that the parts make up."""
         self.membership._root = None
-        return assemble_state(self.position, {}, self.game, self.membership, self.beacon)
+        return assemble_state(self.position, self.closed, self.game, self.membership, self.beacon)
 
     @property
     def member(self) -> Member:

@@ -15,7 +15,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from consensus.beacon.state import BeaconState
+from consensus.beacon.state import UNUSED_BATCHES_MAX, BeaconState
 from consensus.crypto.signing import Verify, is_acceptable_key, key_id
 from consensus.light_client import TrustedEpoch
 from consensus.protocol.messages import ACTION_BYTES_MAX, BLOCK_TIME_MS_MAX, BlockFlag, Header
@@ -135,6 +135,7 @@ def _problems_of(state: ChainState) -> Iterator[str]:
     yield from _membership_problems(state)
     yield from _key_problems(state.membership, verify)
     yield from _approval_problems(state.membership, state.time_ms, verify)
+    yield from _beacon_problems(state.beacon, state.height)
     yield from _game_problems(state.game)
 
 
@@ -224,6 +225,15 @@ def _approval_problems(membership: Membership, time_ms: int, verify: Verify) -> 
         is_given = approval.approver in validators and approval.time_ms <= time_ms
         if not (is_given and _are_members(targets, members)):
             yield f"member {approval.approver} cannot have given its approval"
+
+
+def _beacon_problems(beacon: BeaconState, height: int) -> Iterator[str]:
+    """Yield what would make a later block of the same epoch fail in a follower's node."""
+    batches = max(map(beacon.next_batch, range(beacon.context.validators.n)))
+    if beacon.next_roll > height or batches > height * UNUSED_BATCHES_MAX:
+        yield "the beacon has more rolls or dealings than its blocks can hold"
+    if any(roll.roll >= beacon.next_roll or roll.height > height for roll in beacon.pending):
+        yield "the beacon has a roll that only a later block can close"
 
 
 def _game_problems(game: GameState) -> Iterator[str]:

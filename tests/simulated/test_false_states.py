@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import astuple, replace
 from typing_extensions import override
 
+from consensus.beacon.state import PendingRoll, _DealerState
 from consensus.encoding import INT_MAX, DecodeError, digest
 from consensus.protocol.effects import Halt
 from netsim.byzantine.false_states import FORGERS, YEAR_MS, Handover
@@ -136,6 +137,7 @@ def assigning(part_of: Callable[[Handover], object]) -> Callable[..., Forge]:
 
 in_session = assigning(session)
 in_membership = assigning(lambda handover: handover.membership)
+in_beacon = assigning(lambda handover: handover.beacon)
 in_account = assigning(lambda handover: handover.account)
 
 
@@ -260,6 +262,17 @@ def play_too_many_hands(handover: Handover) -> None:
     handover.game.clock = GameClock(hands=INT_MAX)
 
 
+def close_roll(handover: Handover, *, number: int = 0, blocks_later: int = 0) -> None:
+    handover.beacon.next_roll = 1
+    height = handover.position.height + blocks_later
+    handover.beacon.pending = (PendingRoll(number, height, bytes(32), ()),)
+    handover.closed = {number: ()}
+
+
+def deal_too_often(handover: Handover) -> None:
+    handover.beacon._set_slot(0, _DealerState(INT_MAX, 0, ()), ())
+
+
 RELATIVES: dict[str, tuple[Forge, str]] = {
     "another computer's key": (give_carla_a_planted_key, "member 2 has keys that it has not"),
     "a copied key": (copy_annas_key, "member 2 has the consensus key of another member"),
@@ -328,6 +341,13 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
     "a timed phase without bets": (start_window_without_bets, "a phase that does not fit its bets"),
     "a bet listed twice": (repeat_bets, "not in its canonical form"),
     "an overflow of hands": (play_too_many_hands, "more hands than rolls"),
+    "a beacon with too many rolls": (mid_epoch(in_beacon(next_roll=INT_MAX)), "the beacon has"),
+    "a beacon with too many batches": (mid_epoch(deal_too_often), "the beacon has"),
+    "a beacon with a later roll": (mid_epoch(partial(close_roll, number=1)), "the beacon has"),
+    "a beacon with a later block": (
+        mid_epoch(partial(close_roll, blocks_later=1)),
+        "the beacon has",
+    ),
 }
 
 
@@ -378,6 +398,10 @@ def test_totals_of_vig_and_rake_do_not_overflow() -> None:
         game.begin_block(height, height, can_close=True)
         game.settle(0, digest("seed", bytes([height])))
     assert (game.treasury.vig, game.treasury.rake) == (INT_MAX, INT_MAX)
+
+
+def test_beacon_with_a_pending_roll_is_adopted() -> None:
+    assert halt_reason(mid_epoch(close_roll)) == ""
 
 
 def test_ordinary_state_without_a_false_part_is_adopted() -> None:
