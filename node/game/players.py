@@ -106,6 +106,6 @@ def parse_account(leaf: bytes) -> Account:
     account = Account(
         *decode_as(leaf, tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, bytes, Chips, Uint])
     )
-    if len(account.history) % _ENTRY.size:
+    if len(account.history) % _ENTRY.size or len(account.history) > HISTORY_ROLLS * _ENTRY.size:
         raise DecodeError(f"a roll history has {len(account.history)} bytes")
     return account

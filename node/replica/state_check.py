@@ -27,6 +27,8 @@ from node.game.state import GameState
 from node.replica.genesis import Descriptor
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, guest_charge_ms
 from node.replica.membership import (
+    APPROVALS_PER_VALIDATOR,
+    HALL_REQUESTS_MAX,
     MEMBER_VOTE_REQUESTS,
     OFFENCES,
     TABLE_VALIDATORS_MAX,
@@ -216,6 +218,12 @@ def _is_valid_applicant(applicant: Member, members: Sequence[Member], verify: Ve
 
 def _approval_problems(membership: Membership, time_ms: int, verify: Verify) -> Iterator[str]:
     members, validators = membership.members, membership.validator_slots
+    approvals_max = APPROVALS_PER_VALIDATOR * len(validators)
+    if (
+        len(membership.join_requests) > HALL_REQUESTS_MAX
+        or len(membership.approvals) > approvals_max
+    ):
+        yield "the table has more requests or approvals than its validators can give"
     for request in membership.join_requests:
         is_approved = request.approvers and all(slot in validators for slot in request.approvers)
         if not (is_approved and _is_valid_applicant(request.member, members, verify)):
@@ -248,8 +256,9 @@ def _game_problems(game: GameState) -> Iterator[str]:
         if (session.phase == Phase.OPEN) == session.needs_roll():
             yield f"session {session.serial} is in a phase that does not fit its bets"
     has_pauser = bool(pause.pausers) or not pause.manual
-    if not has_pauser or max(pause.pausers, default=0) >= len(game.accounts):
-        yield "the table was paused by nobody"
+    pausers = {slot for slot in pause.pausers if slot < len(game.accounts)}
+    if not has_pauser or len(pausers) < len(pause.pausers):
+        yield "the table was paused by nobody, or twice by one member"
     if max(pause.resumed_ms, game.clock.played_ms) > game.time_ms:
         yield "a timer of the table starts in the future"
     if game.clock.hands > game.height * game.params.max_sessions:

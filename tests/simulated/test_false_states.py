@@ -20,6 +20,7 @@ from node.game.game_clock import GameClock
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.params import JoinRule
 from node.game.pause import Pause
+from node.game.players import HISTORY_ROLLS
 from node.game.receipts import DONE
 from node.game.seat import Seat
 from node.game.session import CROWD_MS_MAX, GameSession, Phase
@@ -29,6 +30,8 @@ from node.replica.effects import Submission
 from node.replica.genesis import MemberKeys
 from node.replica.key_binding import BoundKeys, bind_keys
 from node.replica.membership import (
+    APPROVALS_PER_VALIDATOR,
+    HALL_REQUESTS_MAX,
     TABLE_VALIDATORS_MAX,
     Approval,
     EndGame,
@@ -273,6 +276,15 @@ def deal_too_often(handover: Handover) -> None:
     handover.beacon._set_slot(0, _DealerState(INT_MAX, 0, ()), ())
 
 
+def repeat_pauser(handover: Handover) -> None:
+    handover.game.pause = Pause(pausers=(BEN, BEN))
+
+
+def repeat_request(handover: Handover) -> None:
+    requesting()(handover)
+    handover.membership.join_requests *= HALL_REQUESTS_MAX + 1
+
+
 RELATIVES: dict[str, tuple[Forge, str]] = {
     "another computer's key": (give_carla_a_planted_key, "member 2 has keys that it has not"),
     "a copied key": (copy_annas_key, "member 2 has the consensus key of another member"),
@@ -347,6 +359,15 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
     "a beacon with a later block": (
         mid_epoch(partial(close_roll, blocks_later=1)),
         "the beacon has",
+    ),
+    "a long history": (in_account(history=bytes(32 * (HISTORY_ROLLS + 1))), "a roll history has"),
+    "a long list of pausers": (repeat_pauser, "paused by nobody, or twice"),
+    "a long list of requests": (repeat_request, "more requests or approvals than"),
+    "a long list of approvals": (
+        mid_epoch(
+            in_membership(approvals=(Approval(BEN, EndGame(), 0),) * (APPROVALS_PER_VALIDATOR + 1))
+        ),
+        "more requests or approvals than",
     ),
 }
 
