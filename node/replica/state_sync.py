@@ -57,6 +57,7 @@ from consensus.protocol.messages import (
 )
 from consensus.protocol.timing import TIMER_MS_MAX
 from consensus.simplex.chain import Block, parse_block
+from node.game.params import PLAYERS_MAX
 from node.game.session import seats_root_of
 from node.game.snapshot import GameLeaves
 from node.replica.effects import PeerId, ReplicaEffect, StateSyncCompleted
@@ -81,6 +82,10 @@ shorter, the lag shrinks with it.
 """
 CHUNK_BYTES = 64 << 10
 """Maximum size of the leaves and Merkle paths in a chunk. A larger leaf gets its own chunk."""
+TREE_LEAVES_MAX = PLAYERS_MAX + 1
+"""The most leaves in one tree of a valid state. The members tree ends with the epoch leaf."""
+TREE_BYTES_MAX = 80 << 20
+"""The most bytes in one tree's leaves. A full session has 6,144 seats with 256 bets of 47 bytes."""
 EPOCH_CHANGES_BYTES_MAX = 256 << 10
 SNAPSHOTS_SERVED = 2
 """Number of recent snapshots served, so that a peer can finish downloading the older one after a
@@ -325,6 +330,7 @@ class StateSync:
         self._trees: list[list[bytes]] = []
         self._pending_trees: deque[int] = deque()
         self._seats_roots: dict[int, bytes] = {}  # by tree number
+        self._oversized_tree: int | None = None
         self.block: Block | None = None
         """The block to which the downloaded state belongs. None until the download is complete."""
 
@@ -556,7 +562,7 @@ class StateSync:
             self._new_records = [FetchEnded()]
         self._target = target
         self._trees, self._seats_roots = [[] for _ in range(SEATS)], {}
-        self._pending_trees = deque(range(SEATS))
+        self._pending_trees, self._oversized_tree = deque(range(SEATS)), None
         self._parts = 0
         changes = (Anchor(seal.epoch, (seal.step,), _NO_BLOCK, b"") for seal in self._seals)
         for anchor in (*changes, Anchor(self._trusted.epoch, (), anchor_hash, encoded_proof)):
@@ -574,7 +580,10 @@ class StateSync:
         if fault := self._validate_chunk(chunk, target.header):
             return fault
         self._trees[tree] += chunk.leaves
-        if len(self._trees[tree]) == chunk.count:
+        if chunk.count > TREE_LEAVES_MAX or sum(map(len, self._trees[tree])) > TREE_BYTES_MAX:
+            self._oversized_tree = tree  # The root proves that, so the rest is not needed.
+            self._pending_trees.clear()
+        elif len(self._trees[tree]) == chunk.count:
             self._pending_trees.popleft()
             if tree == SESSIONS:
                 self._add_seats()
@@ -605,10 +614,12 @@ class StateSync:
         """Queue the download of the Merkle tree of player seats for each open game session.
 
         An unused session slot has an empty leaf in the sessions tree, and no seats to download.
-        Neither has a malformed leaf, which `state` finds.
+        Neither has a malformed leaf or a slot beyond the table's limit, which `state` finds.
         """
         for tree, leaf in enumerate(self._trees[SESSIONS], SEATS):
             self._trees.append([])
+            if tree - SEATS >= self._chain_context.params.max_sessions:
+                continue
             with suppress(DecodeError):
                 self._seats_roots[tree] = seats_root_of(leaf)
                 self._pending_trees.append(tree)
@@ -645,6 +656,8 @@ class StateSync:
         """
         target = self._target
         assert target is not None, "the download is complete"
+        if self._oversized_tree is not None:
+            return f"tree {self._oversized_tree} is larger than that of any valid state"
         try:
             snapshot = encode(trees_to_snapshot(self._trees))
             state = decode_snapshot(snapshot, self._chain_context, is_trusted=True)

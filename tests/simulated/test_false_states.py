@@ -18,7 +18,7 @@ from netsim.scenario.cheats import StatePart
 from node.game.craps.bets import CrapsBet
 from node.game.game_clock import GameClock
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
-from node.game.params import JoinRule
+from node.game.params import PLAYERS_MAX, JoinRule
 from node.game.pause import Pause
 from node.game.players import HISTORY_ROLLS
 from node.game.receipts import DONE
@@ -423,6 +423,31 @@ def test_totals_of_vig_and_rake_do_not_overflow() -> None:
 
 def test_beacon_with_a_pending_roll_is_adopted() -> None:
     assert halt_reason(mid_epoch(close_roll)) == ""
+
+
+@pytest.mark.parametrize("is_long", [False, True])
+def test_node_stops_the_download_of_a_tree_that_no_state_can_have(
+    monkeypatch: pytest.MonkeyPatch, *, is_long: bool
+) -> None:
+    """The house could otherwise fill the node's disk before any check runs."""
+    monkeypatch.setattr(state_sync, "TREE_BYTES_MAX", 1 << 20)
+
+    def forge(handover: Handover) -> None:
+        if is_long:
+            for slot in range(2, 2 * PLAYERS_MAX):
+                handover.game._put_session(slot, None)
+        else:
+            for _ in range(30):
+                handover.game.admit(0)
+                handover.game.accounts[-1].history = bytes(1 << 17)
+
+    table = house_table()
+    reason = offer(table, FalseHistory(table, ANNA, forge))
+    assert "is larger than that of any valid state" in reason
+    disk = table.network.hosts[ANNA].disk
+    assert sum(len(record.message) for record in disk.load().fetched) < 2 << 20
+    restarted = Replica(table.replicas[ANNA].setup, disk.load(), disk.block)
+    assert Halt(reason) in restarted.start(table.network.clock(ANNA))
 
 
 def test_ordinary_state_without_a_false_part_is_adopted() -> None:
