@@ -90,6 +90,9 @@ def carry(state: ChainState, descriptor: Descriptor) -> ChainState | str:
             return f"{founder.nickname} has another name or other keys at the earlier table"
         founders.append(slot)
     voters = [founders[index] for index in descriptor.validators]
+    convicted = [old.members[slot].nickname for slot in voters if old.members[slot].offence]
+    if 0 < len(convicted) < len(voters):  # The first block would leave the dice to the others.
+        return f"{convicted[0]} is convicted at the earlier table, and cannot vote"
     holds_shares = any(slot in old.validator_slots for slot in founders)
     if state.closed and not (needs_every_share(state) and holds_shares):
         return "somebody may know the dice of a roll that is not settled"

@@ -12,11 +12,13 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, encode
+from consensus.evidence import OffenceKind
 from consensus.protocol.effects import BlockLogged
 from consensus.protocol.messages import VoteKind
 from node.cli.main import run_command
 from node.errors import OperatorError
 from node.proofs.certified_state import FalseStateError
+from node.proofs.replay import RefutedError
 from node.proofs.verifier import MAGIC, Bundle
 from node.replica.genesis import start_hash
 from node.replica.membership import EPOCH_MS_MIN, SetVote
@@ -249,3 +251,16 @@ def test_result_without_a_block_needs_a_start_at_its_origin_without_a_pending_ro
     evidence = ResultEvidence(descriptor, (sign_accept(KEYS[BEN], descriptor),), (), (), start, ())
     with pytest.raises(FalseStateError, match="the start of the table is false"):
         read_evidence(encode(evidence), verify)
+
+
+def test_game_does_not_continue_with_a_voter_that_its_first_block_would_drop() -> None:
+    """A conviction carries no proof. Anna would agree to vote, and the others make the dice."""
+    first = MovingGame()
+    true = first.checkpoint()
+    membership = true.state.membership.fork()
+    membership.convict(ANNA, OffenceKind.TWO_NOTARIZE)
+    state = replace(true.state, membership=membership)
+    checkpoint = replace(true, state=state, settled=state)
+    with pytest.raises(RefutedError, match="anna is convicted at the earlier table"):
+        first.move(ANNA, BEN, CARLA, checkpoint=checkpoint)
+    assert first.move(BEN, CARLA, checkpoint=checkpoint).table.start
