@@ -25,9 +25,12 @@ class OwnApprovals:
     def __init__(self) -> None:
         self._given_ms: dict[Motion, int] = {}  # Oldest first.
 
-    def note(self, operations: Iterable[object], time_ms: int) -> None:
-        """Note the motions among the operations that the player submits at this block time."""
-        for motion in (each for each in operations if isinstance(each, Motion)):
+    def note(
+        self, operations: Iterable[object], membership: Membership, me: int, time_ms: int
+    ) -> None:
+        """Note the valid motions among the operations that the player submits at this time."""
+        motions = (each for each in operations if isinstance(each, Motion))
+        for motion in (each for each in motions if _is_undecided(each, membership, me)):
             self._given_ms.pop(motion, None)
             self._given_ms[motion] = time_ms
             if len(self._given_ms) > APPROVALS_PER_VALIDATOR:

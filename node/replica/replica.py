@@ -314,8 +314,9 @@ class Replica:
         """
         time_ms = max(self.engine.timing.table_clock(now), self._tip.time_ms + 1)
         self._effects += self._outbox.submit(batch, self.player, self._tip, time_ms)
-        if self.is_validator:
-            self._approvals.note((submission.operation for submission in batch), time_ms)
+        if self.is_validator and self.player is not None:
+            operations = (submission.operation for submission in batch)
+            self._approvals.note(operations, self.final.membership, self.player, time_ms)
         return self._step(now)
 
     def forward(self, envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:

@@ -21,7 +21,7 @@ from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.params import PLAYERS_MAX, JoinRule
 from node.game.pause import Pause
 from node.game.players import HISTORY_ROLLS
-from node.game.receipts import DONE
+from node.game.receipts import DONE, ReceiptCode
 from node.game.seat import Seat
 from node.game.session import CROWD_MS_MAX, GameSession, Phase
 from node.game.state import GameState
@@ -529,6 +529,15 @@ def test_approval_of_a_motion_outlasts_a_change_of_epoch() -> None:
     final = table.replicas[1].final
     assert final.membership.epoch == 1
     assert final.membership.open_motions(final.time_ms) == {Remove(3): (0,)}
+
+
+def test_refused_motion_is_not_approved_in_a_later_epoch() -> None:
+    table = CrapsCluster(3, seed=3, newcomers=1)
+    table.join(3)
+    assert table.submit_and_wait(0, Remove(2)).code == ReceiptCode.VOTE_IS_NEEDED
+    table.change_vote(3, 1)
+    wait(table, 1_000)
+    assert table.replicas[1].final.membership.approvals == ()
 
 
 @pytest.mark.slow
