@@ -21,6 +21,7 @@ from contextlib import suppress
 from functools import cached_property
 
 import msgspec
+from msgspec.structs import replace
 
 from consensus.crypto.merkle import EMPTY_ROOT, MerkleTree, verify_proof
 from consensus.encoding import DecodeError, decode_as, encode
@@ -351,7 +352,8 @@ class StateSync:
         must discard this object.
         """
         if any(record.message.startswith(bytes((FrameType.BLOCKS,))) for record in fetched):
-            self.lag_blocks = 0  # These prove a false state, however near it is.
+            # These prove a false state, however far this node's own chain has come meanwhile.
+            self.lag_blocks, self._trusted = 0, replace(self._trusted, height=0)
         for record in sorted(fetched, key=lambda record: record.part):
             parts = self._parts
             try:

@@ -10,8 +10,18 @@ from msgspec.structs import astuple, replace
 from typing_extensions import override
 
 from consensus.beacon.state import PendingRoll, _DealerState
-from consensus.encoding import INT_MAX, DecodeError, digest
+from consensus.encoding import INT_MAX, DecodeError, digest, encode
+from consensus.light_client import FinalHeader
 from consensus.protocol.effects import Halt
+from consensus.protocol.messages import (
+    Anchor,
+    BlockFlag,
+    FrameType,
+    Header,
+    Status,
+    block_hash,
+    frame,
+)
 from netsim.byzantine.false_states import FORGERS, YEAR_MS, Handover
 from netsim.byzantine.former_house import FalseHistory
 from netsim.scenario.cheats import StatePart
@@ -21,12 +31,13 @@ from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.params import PLAYERS_MAX, JoinRule
 from node.game.pause import Pause
 from node.game.players import HISTORY_ROLLS
-from node.game.receipts import DONE, ReceiptCode
+from node.game.receipts import DONE, BlockResult, ReceiptCode
 from node.game.seat import Seat
 from node.game.session import CROWD_MS_MAX, GameSession, Phase
 from node.game.state import GameState
 from node.replica import replica as replica_module, state_check, state_sync
 from node.replica.effects import Submission
+from node.replica.epoch_change import build_epoch_change
 from node.replica.genesis import MemberKeys
 from node.replica.key_binding import BoundKeys, bind_keys
 from node.replica.membership import (
@@ -43,8 +54,9 @@ from node.replica.membership import (
     new_member,
 )
 from node.replica.replica import Replica
-from node.replica.state import ChainState
+from node.replica.state import ChainState, receipts_root
 from node.replica.state_check import check_descent
+from node.replica.state_sync import ServedState
 from tests.harness.craps_cluster import CRAPS, SCRIPTED_PARAMS, CrapsCluster, wait
 
 BEN, ANNA, CARLA = range(3)
@@ -494,6 +506,43 @@ def test_node_that_has_seen_a_false_state_signs_nothing_even_after_a_restart(
     bet = Submission(0, PlaceBet(0, CrapsBet.FIELD, 0, 10))
     assert restarted.submit([bet], now) == []
     assert restarted.deadline_ms is None
+
+
+class ForkedHistory(FalseHistory):
+    """A false state in the next epoch, after a seal at `height` that the house has made up."""
+
+    def __init__(self, table: CrapsCluster, height: int) -> None:
+        super().__init__(table, ANNA, mid_epoch(lambda _handover: None))
+        later, keys = self._header, table.replicas[BEN].validators.keys
+        result = BlockResult(height, later.time_ms, (), (), (), keys)
+        seal = replace(
+            later, height=height, flags=BlockFlag.SEAL, receipts_root=receipts_root(result)
+        )
+        change = encode(build_epoch_change(result, self._certify(table, seal)))
+        proof = encode(self._certify(table, replace(later, epoch=1)))
+        self._anchor = Anchor(0, (change,), self.hash, proof)
+        self.served = ServedState(self.hash, proof, self.served._state)
+
+    def _certify(self, table: CrapsCluster, header: Header) -> FinalHeader:
+        self._header, self.hash = header, block_hash(encode(header))
+        return FinalHeader(encode(header), (), self._finalize(table))
+
+
+def test_false_state_is_remembered_by_a_node_that_has_executed_blocks_during_its_download() -> None:
+    """Its final block at the restart is above the first seal of the stored proof."""
+    table = house_table()
+    anna, height = table.replicas[ANNA], table.replicas[ANNA].final.height
+    claim = Status(0, 0, 0, height + state_sync.SYNC_LAG_BLOCKS, 0, bytes(32), 0, 0)
+    table.network.transmit(BEN, ANNA, frame(FrameType.STATUS, claim), may_drop=False)
+    for _ in range(4):
+        assert table.submit_and_wait(BEN, SetVote(1)) == DONE
+    wait(table, 1_000)
+    assert anna.final.height > height + 2
+    ForkedHistory(table, height + 2)
+    table.run_until(lambda: anna.is_record_false)
+    disk = table.network.hosts[ANNA].disk
+    restarted = Replica(anna.setup, disk.load(), disk.block)
+    assert Halt(anna.status().halted) in restarted.start(table.network.clock(ANNA))
 
 
 @pytest.mark.slow
