@@ -37,7 +37,9 @@ def inject_action(table: CrapsCluster, signer: int, player: int, operation: AnyO
 def test_second_joiner_with_same_consensus_key_is_refused_as_duplicate() -> None:
     table = CrapsCluster(4, seed=2, newcomers=2)
     first, second = table.newcomers
-    table.newcomers[1] = msgspec.structs.replace(second, consensus_key=first.consensus_key)
+    public = first.consensus_key, second.dealing_key
+    keys = BoundKeys(*public, bind_keys(table.key_of(JOINER + 1), *public))
+    table.newcomers[1] = msgspec.structs.replace(second, keys=keys, next_keys=keys)
     table._keys[JOINER + 1] = table._keys[JOINER][0], table.key_of(JOINER + 1)
     assert table.submit_and_wait(0, table.approval_of(JOINER + 1)) == DONE
     table.join(JOINER)

@@ -97,7 +97,8 @@ def test_epoch_ends_only_with_a_valid_certificate_for_its_seal(table: SignedTabl
 
 
 def test_chain_whose_first_validator_has_an_invalid_key_is_refuted(table: SignedTable) -> None:
-    member = with_fields(genesis_members(table.signed_table.descriptor)[0], consensus_key=bytes(32))
+    founder = genesis_members(table.signed_table.descriptor)[0]
+    member = with_fields(founder, keys=with_fields(founder.keys, consensus_key=bytes(32)))
     state = genesis_state(table.context, Membership.genesis((member,), (0,)))
     with pytest.raises(RefutedError, match="not an acceptable Ed25519 key"):
         next(replay(table.context, state, table.chain))

@@ -12,7 +12,8 @@ from node.game.operations import PlaceBet, Sit
 from node.game.params import GUESTS_MAX, PLAYERS_MAX
 from node.game.session import Phase
 from node.game.state import GameState
-from node.replica.membership import Membership
+from node.replica.genesis import MemberKeys
+from node.replica.membership import Membership, new_member
 from node.results.game_report import LEADERS, Excerpts, build_game_report
 from node.results.result_exchange import ResultExchange
 from node.results.result_store import ResultStore, Source
@@ -60,14 +61,14 @@ async def test_peer_verifies_and_stores_a_full_table_that_stalled_in_a_roll(tmp_
     state = table.proved(0).state
     game = GameState.from_leaves(table.context.params, state.game.leaves())
     members = [*state.membership.members]
-    game.begin_block(state.height + 1, state.time_ms + 1, can_close=False)
+    game.begin_block(state.height + 1, state.time_ms, can_close=False)
     (session,) = filter(None, game.sessions)
     session.phase = Phase.BETTING
     bets = [PlaceBet(0, CrapsBet.PLACE, number, 30) for number in (4, 5, 6, 8, 9, 10)]
     for slot in range(len(members), PLAYERS_MAX):
         key, is_removed = key_of(name := f"Guest {slot}"), slot < PLAYERS_MAX - GUESTS_MAX
-        member = replace(members[0], identity=key, consensus_key=key, dealing_key=key)
-        members.append(replace(member, nickname=name, guest=1, removed=int(is_removed)))
+        member = new_member(MemberKeys(key, key, key, name, b""), votes=False)
+        members.append(replace(member, guest=1, removed=int(is_removed)))
         game.admit(1_000)
         for operation in () if is_removed else (Sit(0), *bets):
             assert not game.apply(slot, operation, 0).code
@@ -75,6 +76,7 @@ async def test_peer_verifies_and_stores_a_full_table_that_stalled_in_a_roll(tmp_
     session.phase = Phase.CLOSED
     game.end_block()
     membership = Membership.genesis(members, state.membership.validator_slots)
+    membership.open_hall()
     result = table.forge(replace(state, game=game, membership=membership), 50)
     assert len(result.evidence) < EVIDENCE_BYTES_MAX // 4, "no room for more bets and rolls"
     summary, load = result.summary, table.network.hosts[0].disk.load
