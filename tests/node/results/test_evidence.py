@@ -1,6 +1,5 @@
 """A result's evidence proves its summary, and settles a pending roll exactly as the chain does."""
 
-import copy
 import itertools
 from collections.abc import Callable
 from dataclasses import dataclass
@@ -11,7 +10,6 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.beacon.block_items import Settle
-from consensus.crypto.merkle import MerkleTree
 from consensus.crypto.signing import Domain, parse_envelope, sign_envelope, verify
 from consensus.encoding import DecodeError, decode, decode_as, digest, encode
 from consensus.protocol.effects import NOTHING_RECOVERED, Recovered
@@ -24,8 +22,8 @@ from node.game.session import GameSession
 from node.game.state import GameState
 from node.replica.membership import SetVote
 from node.replica.state import Snapshot, decode_snapshot
+from node.results import evidence as evidence_module
 from node.results.evidence import (
-    WORK_MAX,
     ProvedState,
     ResultEvidence,
     _settles,
@@ -322,28 +320,41 @@ def test_node_reveals_nothing_on_a_branch_that_its_journal_does_not_have(
     assert revealed_by(NOTHING_RECOVERED) == 1
 
 
-def forged_branch(withheld: Withheld, height: int, claimed: int = 0, **changes: Any) -> Result:
-    state = read_evidence(withheld.stalled[0].evidence, verify).state
-    return withheld.table.forge(replace(state, **changes), height, claimed)
+@pytest.fixture(scope="module")
+def first_epoch() -> ResultTable:
+    """A table of three that has stalled in its first epoch, for which its founders can sign."""
+    table = ResultTable(3)
+    table.play(1, 120_000)
+    table.stall()
+    return table
 
 
-def test_branch_signed_by_former_validators_replaces_nothing_and_gets_no_shares(
+def forged_branch(table: ResultTable, height: int, claimed: int = 0, **changes: Any) -> Result:
+    state = read_evidence(table.result(0).evidence, verify).state
+    return table.forge(replace(state, **changes), height, claimed)
+
+
+def test_branch_signed_by_former_validators_replaces_nothing(withheld: Withheld) -> None:
+    forged = withheld.table.forge(read_evidence(withheld.genesis.evidence, verify).state, 1_000_000)
+    assert "conflicts with block" in str(as_observer(forged, withheld.earlier))
+
+
+def test_former_validators_cannot_sign_a_roll_of_a_later_epoch_to_get_its_shares(
     withheld: Withheld,
 ) -> None:
-    forged = forged_branch(withheld, 1_000_000)
-    assert "conflicts with block" in str(as_observer(forged, withheld.earlier))
-    assert not holders(withheld.table.receive(0, forged))
+    later = read_evidence(withheld.stalled[0].evidence, verify).state
+    assert "is false" in str(verify_result(withheld.table.forge(later, 1_000_000), verify))
 
 
-def test_two_states_at_one_height_conflict(withheld: Withheld) -> None:
-    position = read_evidence(withheld.stalled[0].evidence, verify).state.position
+def test_two_states_at_one_height_conflict(first_epoch: ResultTable) -> None:
+    position = first_epoch.replicas[0].final.position
     later = replace(position, time_ms=position.time_ms + 1)
-    first, second = forged_branch(withheld, 50), forged_branch(withheld, 50, position=later)
+    first, second = forged_branch(first_epoch, 50), forged_branch(first_epoch, 50, position=later)
     assert "conflicts with block" in str(as_observer(first, second))
 
 
-def test_signed_state_that_the_rules_cannot_produce_is_refused(withheld: Withheld) -> None:
-    beacon = read_evidence(withheld.stalled[0].evidence, verify).state.beacon
+def test_signed_state_that_the_rules_cannot_produce_is_refused(first_epoch: ResultTable) -> None:
+    beacon = first_epoch.replicas[0].final.beacon
     [roll] = beacon.pending
     unknown = replace(roll.positions[0], batch=99)
     for pending, problem in (
@@ -352,8 +363,9 @@ def test_signed_state_that_the_rules_cannot_produce_is_refused(withheld: Withhel
     ):
         forged = type(beacon).from_leaves(beacon.context, beacon.leaves())
         forged.pending = pending
-        assert problem in str(verify_result(forged_branch(withheld, 50, beacon=forged), verify))
-    assert "has height 50" in str(verify_result(forged_branch(withheld, 50, claimed=60), verify))
+        assert problem in str(verify_result(forged_branch(first_epoch, 50, beacon=forged), verify))
+    too_high = forged_branch(first_epoch, 50, claimed=60)
+    assert "not at the height" in str(verify_result(too_high, verify))
 
 
 def changed(value: Any, path: tuple[int, ...], change: Callable[[Any], object]) -> object:
@@ -401,33 +413,30 @@ def test_bug_while_verifying_a_result_is_logged_and_does_not_crash_the_node(
     assert "KeyError" in caplog.text
 
 
-def with_game(withheld: Withheld, change: Callable[[GameState, GameSession], object]) -> Result:
+def with_game(table: ResultTable, change: Callable[[GameState, GameSession], object]) -> Result:
     """Return the stalled result, signed again after `change` has edited its game and session."""
-    state = read_evidence(withheld.stalled[0].evidence, verify).state
+    stalled = table.result(0)
+    state = read_evidence(stalled.evidence, verify).state
     change(state.game, next(filter(None, state.game.sessions)))
     # Decoding rebuilds the Merkle trees, so that the root covers the change.
-    leaves, context = state.game.leaves(), withheld.table.context
-    game = GameState.from_leaves(context.params, leaves)
+    game = GameState.from_leaves(table.params, state.game.leaves())
     closed = dict.fromkeys(state.closed, tuple(range(len(game.sessions))))
-    return withheld.table.forge(
-        replace(state, game=game, closed=closed), 50, summary=withheld.settled
-    )
+    return table.forge(replace(state, game=game, closed=closed), 50, summary=stalled.summary)
 
 
 def test_signed_state_that_would_take_long_or_fill_the_caches_is_refused(
-    withheld: Withheld,
+    first_epoch: ResultTable, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def add_sessions(game: GameState, session: GameSession) -> None:
-        empty = copy.copy(session)
-        empty.seats, empty.layout, empty.tree = [], 0, MerkleTree()
-        game.sessions += [empty] * (WORK_MAX // len(session.rules.outcome_weights))
-
     def set_point(_game: GameState, session: GameSession) -> None:
         session.board = (77, *session.board[1:])
 
-    assert "units of work" in str(verify_result(with_game(withheld, add_sessions), verify))
+    stalled = first_epoch.result(0)
+    with monkeypatch.context() as patch:  # A valid state above the real limits is slow to build.
+        patch.setattr(evidence_module, "WORK_MAX", 0)
+        patch.setattr(evidence_module, "WORK_PER_MEMBER", 12)
+        assert "units of work" in str(verify_result(stalled, verify))
     with pytest.raises(DecodeError, match="the rules cannot produce"):
-        with_game(withheld, set_point)
+        with_game(first_epoch, set_point)
     with pytest.raises(DecodeError):
         parse_seat(encode((0, 0, 0, 0, 0, ((1, 0, 10, 1, 77, 0),))))
 
