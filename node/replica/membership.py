@@ -262,8 +262,8 @@ class Member(Record, frozen=True):
             that offences from that epoch can still be proven.
         wants_vote: 1 if the member wants to be a validator.
         reported_absent: The slots in this validator's current `ReportAbsent`, in ascending order.
-        dropped: 1 if the member was inactive when it left the validator set, and has not asked for
-            its vote since.
+        dropped: 1 if the member was inactive at the end of an epoch, and has not asked for its vote
+            since. It may still be a validator.
         offence: The `OffenceKind` of a conviction, or 0. A convicted member never votes again.
         removed: 1 if the validators have removed the member. Its operations are then refused.
         guest: 1 if the member has no node. A guest never votes, because a phone that went offline
@@ -594,7 +594,10 @@ class Membership(msgspec.Struct, eq=False):
             case SetVote(1) if slot not in self.validator_slots and not self._is_candidate(slot):
                 return self._request_vote(slot, time_ms)
             case SetVote(vote):
-                self._replace(slot, msgspec.structs.replace(member, wants_vote=vote))
+                dropped = member.dropped and slot not in self.validator_slots
+                self._replace(
+                    slot, msgspec.structs.replace(member, wants_vote=vote, dropped=int(dropped))
+                )
                 return DONE
             case _ if not self.may_approve(slot):
                 return Receipt(ReceiptCode.NOT_A_VALIDATOR)
@@ -932,11 +935,11 @@ class Membership(msgspec.Struct, eq=False):
     def is_inactive(self, slot: int) -> bool:
         """Return True if the member counts as absent.
 
-        A validator counts as absent while a quorum of validators reports it as absent. A member
-        that was dropped from the validator set while absent stays so until it asks to vote again.
+        A validator counts as absent while a quorum of validators reports it as absent. If it still
+        does at the end of an epoch, it stays so until it asks to vote again.
         """
-        if slot not in self.validator_slots:
-            return bool(self.members[slot].dropped)
+        if self.members[slot].dropped:
+            return True
         reports = sum(slot in self.members[other].reported_absent for other in self.validator_slots)
         return reports >= quorum(len(self.validator_slots))
 
@@ -1057,7 +1060,7 @@ class Membership(msgspec.Struct, eq=False):
                 previous_keys=(member.keys,) if slot in previous_slots else (),
                 keys=member.next_keys,
                 reported_absent=(),
-                dropped=int(slot not in next_slots and self.is_inactive(slot)),
+                dropped=int(self.is_inactive(slot)),
             )
             for slot, member in enumerate(self.members)
         )

@@ -802,14 +802,16 @@ class Replica:
         membership = final.membership
         if player is None or membership.has_ended or not membership.members[player].wants_vote:
             return None
-        if self.is_validator and guard.floor == 0:  # the common case
-            return None
         member = membership.members[player]
+        if self.is_validator and guard.floor == 0 and not member.dropped:  # the common case
+            return None
         has_next_keys = self._keys.has_next_keys(member)
         has_lost_next_keys = member.next_keys != member.keys and not has_next_keys
         request: SetVote | RenewEpoch | None
-        if player not in membership.validator_slots:
-            request = SetVote(1) if membership.is_inactive(player) else None
+        if member.dropped:
+            request = SetVote(1)
+        elif player not in membership.validator_slots:
+            return None
         elif not self.is_validator:  # It has lost this epoch's keys.
             request = RenewEpoch(membership.epoch) if has_next_keys else None
         elif has_lost_next_keys and guard.may_vote(self.engine.view):

@@ -107,7 +107,8 @@ def _check_new_epoch(state: ChainState, ended: TrustedEpoch) -> str:
     if leaf.start_ms != state.time_ms or leaf.must_renew or leaf.must_end > leaf.ended:
         return f"epoch {leaf.epoch} has a false start time, or is due to end as it starts"
     stay = all(members[slot].wants_vote and membership.may_approve(slot) for slot in slots)
-    if not (stay or leaf.ended):
+    newcomers = (members[slot] for slot in slots if not members[slot].previous_keys)
+    if not (stay or leaf.ended) or any(newcomer.dropped for newcomer in newcomers):
         return f"epoch {leaf.epoch} starts with a validator that is due to lose its vote"
     return _check_nothing_is_pending(state)
 
@@ -252,7 +253,7 @@ def _game_problems(game: GameState) -> Iterator[str]:
         yield "two sessions have the same serial number, and would get the same dice"
     for session in sessions:
         if not _is_reachable(session, game):
-            yield f"session {session.serial} has a counter, timer or shooter that it cannot have"
+            yield f"session {session.serial} has an impossible counter, timer, shooter or bet"
         if (session.phase == Phase.OPEN) == session.needs_roll():
             yield f"session {session.serial} is in a phase that does not fit its bets"
     has_pauser = bool(pause.pausers) or not pause.manual
@@ -279,6 +280,7 @@ def _is_reachable(session: GameSession, game: GameState) -> bool:
         and session.rolls <= game.height
         and session.creator < len(game.accounts)
         and session.dice <= len(session.seats) <= len(game.accounts)
+        and all(bet.stake for seat in seats for bet in seat.bets.values())
     )
 
 

@@ -70,8 +70,6 @@ def _skipped_leader_dropped(patcher: Patcher) -> None:
 
     patcher.patch(_Transition, "__init__", count_turns)
     patcher.patch(Membership, "is_inactive", is_inactive)
-    # A seal calls this for each validator, and so starts the count again.
-    patcher.patch(Membership, "_report_absent", lambda self, slot, _: set_missed(self, slot, ()))
     patcher.patch(absence.AbsenceWatch, "due_report", lambda *_args: None)
 
 

@@ -32,6 +32,7 @@ from node.game.params import PLAYERS_MAX, JoinRule
 from node.game.pause import Pause
 from node.game.players import HISTORY_ROLLS
 from node.game.receipts import DONE, BlockResult, ReceiptCode
+from node.game.rules import NO_BET, BetKey
 from node.game.seat import Seat
 from node.game.session import CROWD_MS_MAX, GameSession, Phase
 from node.game.state import GameState
@@ -86,7 +87,7 @@ REASONS: dict[StatePart, str] = {
     "epoch-start": "a false start time",
     "rate-limit": "member 1 must wait longer to act",
     "sequence-number": "actions of member 1 could be executed a second time",
-    "timers": "has a counter, timer or shooter",
+    "timers": "an impossible counter",
     "pause": "paused by nobody",
     "ledger": "do not add up",
 }
@@ -191,6 +192,11 @@ def repeat_serial(handover: Handover) -> None:
 def empty_the_bank(handover: Handover) -> None:
     handover.account.chips += handover.game.bank
     handover.game.treasury.bank = 0
+
+
+def add_empty_bet(handover: Handover) -> None:
+    session(handover).writable_seat(0).bets[BetKey(CrapsBet.FIELD, 0)] = NO_BET
+    handover.account.open_bets += 1
 
 
 def delay_game(handover: Handover) -> None:
@@ -304,6 +310,8 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
     "a due renewal": (in_membership(_must_renew=True), "due to end as it starts"),
     "a due end": (in_membership(_must_end=True), "due to end as it starts"),
     "a convicted validator": (lambda h: h.change(ANNA, offence=1), "due to lose its vote"),
+    "an absent newcomer": (lambda h: h.change(ANNA, dropped=1), "due to lose its vote"),
+    "a bet without a stake": (add_empty_bet, "shooter or bet"),
     "the table's vote requests": (in_membership(_vote_owed_ms=2**60), "are held off"),
     "a phone with a vote": (lambda h: h.change(ANNA, guest=1), "member 1 is a phone with a vote"),
     "a name twice": (lambda h: h.change(CARLA, nickname="Player 1"), "the same name"),
@@ -311,12 +319,12 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
     "an unknown sponsor": (lambda h: h.change(CARLA, sponsor=(3,)), "does not exist"),
     "equal dice": (repeat_serial, "the same serial number"),
     "too many sessions": (add_sessions, "more than 100 sessions"),
-    "too many rolls": (in_session(rolls=2**62), "has a counter, timer or shooter"),
-    "a later serial": (in_session(serial=2**62), "has a counter, timer or shooter"),
-    "no shooter": (in_session(dice=2**40), "has a counter, timer or shooter"),
-    "no creator": (in_session(creator=3), "has a counter, timer or shooter"),
-    "a quick roll": (in_session(is_quick=True), "has a counter, timer or shooter"),
-    "an endless window": (in_session(crowd_ms=CROWD_MS_MAX + 1), "has a counter, timer or shooter"),
+    "too many rolls": (in_session(rolls=2**62), "an impossible counter"),
+    "a later serial": (in_session(serial=2**62), "an impossible counter"),
+    "no shooter": (in_session(dice=2**40), "an impossible counter"),
+    "no creator": (in_session(creator=3), "an impossible counter"),
+    "a quick roll": (in_session(is_quick=True), "an impossible counter"),
+    "an endless window": (in_session(crowd_ms=CROWD_MS_MAX + 1), "an impossible counter"),
     "a malformed session": (in_session(game=-1), "the state is malformed"),
     "too many actions": (in_account(seq=2**62), "a false count of actions or bets"),
     "hidden bets": (in_account(open_bets=0), "a false count of actions or bets"),
@@ -590,12 +598,30 @@ def test_refused_motion_is_not_approved_in_a_later_epoch() -> None:
 
 
 @pytest.mark.slow
-def test_absent_validator_is_reported_again_in_the_next_epoch() -> None:
+def test_absent_validator_stays_inactive_in_the_next_epoch_until_it_returns() -> None:
     table = CrapsCluster(4, seed=3)
     table.network.crash(3)
     wait(table, 150_000)
-    assert table.replicas[0].final.membership.is_inactive(3)
     assert table.submit_and_wait(0, RenewEpoch(0)) == DONE
+    table.run_until(lambda: table.replicas[0].final.membership.epoch == 1)
+    assert table.replicas[0].final.membership.is_inactive(3)
+    table.network.boot(3)
     wait(table, 3_000)
     membership = table.replicas[0].final.membership
-    assert (membership.epoch, membership.is_inactive(3)) == (1, True)
+    assert (3 in membership.validator_slots, membership.is_inactive(3)) == (True, False)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("delay_ms", range(8, 40, 4))
+def test_departure_right_after_a_seal_does_not_leave_an_absent_validator_needed(
+    delay_ms: int,
+) -> None:
+    """The reports of its absence have just been discarded."""
+    table = CrapsCluster(4, seed=3)
+    table.network.crash(3)
+    wait(table, 150_000)
+    table.submit(0, RenewEpoch(0))
+    wait(table, delay_ms)
+    table.submit(2, SetVote(0))
+    wait(table, 3_000)
+    assert table.validator_slots == [0, 1]

@@ -209,13 +209,15 @@ def test_report_keeps_only_the_f_lowest_slots_of_other_validators() -> None:
     assert three_validators.root() == make_membership(3).root()
 
 
-def test_epoch_starts_without_reports_of_absence() -> None:
+def test_epoch_starts_without_reports_but_an_inactive_validator_stays_so_until_it_asks() -> None:
     membership = make_membership(4)
     make_inactive(membership, 3)
     membership.apply(0, RenewEpoch(0), NOW_MS)
     membership.seal(NOW_MS)
-    assert (len(membership.validator_slots), membership.is_inactive(3)) == (4, False)
+    assert (len(membership.validator_slots), membership.is_inactive(3)) == (4, True)
     assert not any(member.reported_absent for member in membership.members)
+    assert membership.apply(3, SetVote(1), NOW_MS) == DONE
+    assert not membership.is_inactive(3)
 
 
 def test_renewal_ends_only_the_named_epoch_and_keeps_the_validators() -> None:
