@@ -1,6 +1,6 @@
 """The `faulty-founder` fault: a full node cheats while a game moves (PROTOCOL 15.6).
 
-The node's own decisions stay honest. Only what it tells its peers is changed.
+Except in a `late-move`, the node's own decisions stay honest, and only its messages are changed.
 """
 
 # A cheater may use the insides of its own node.
@@ -20,8 +20,10 @@ from consensus.protocol.messages import FrameType, Header, block_hash
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.scenario.cheats import FounderCheat
 from node.group.downloads import chunk_for
+from node.group.lobby import Lobby, Situation
 from node.group.peers import Peer
 from node.group.presence import Presence
+from node.group.stored_tables import store_new_table
 from node.group.table_place import TablePlace
 from node.proofs.checkpoint import Checkpoint, CheckpointProof, verify_checkpoint
 from node.proofs.replay import RefutedError
@@ -47,16 +49,20 @@ class FounderAttack:
     Attributes:
         behavior: The kind of cheating.
         fail: Ends the run if one of them signs a false start. The node would handle an exception.
+        on_keep: Is told of each signed table that a `late-move` keeps.
         frames: How many messages the attack has withheld or changed.
         forged: The table that a `forged-move` offers in place of the node's own.
     """
 
     behavior: FounderCheat
     fail: Callable[[InvariantViolationError], None]
+    on_keep: Callable[[Descriptor], None]
     frames: int = 0
     forged: Table | None = None
     _drafts: dict[Descriptor, bool] = field(default_factory=dict)  # True if its start is false.
     _has_signature: bool = False
+    _kept: Table | None = None
+    _kept_rolls: int = 0  # How many rolls the game had then.
 
     def withhold(self, replica: Replica, effects: Sequence[ReplicaEffect]) -> list[ReplicaEffect]:
         """Return a replica's effects, without the frames that could give away a withheld share."""
@@ -70,7 +76,7 @@ class FounderAttack:
         """Return what the node tells the peer whose presence is `heard`, if that has arrived."""
         if self.behavior == "forged-move":
             return self._offer_forged_table(place, heard, presence)
-        if heard is None:
+        if heard is None or self.behavior == "late-move":
             return presence
         self._check_signature(heard)
         if (true := place._move.checkpoint) is None or not (
@@ -84,6 +90,27 @@ class FounderAttack:
             presence, checkpoint=claimed.id, consent=(replace(consent, draft=drafts, accept=b""),),
             chunk=chunk_for(heard, claimed.id, encode(claimed.proof)),
         )  # fmt: skip
+
+    def keeps(self, place: TablePlace, table: Table) -> bool:
+        """Return True if the node, as the host, keeps a signed table instead of moving there."""
+        founders = [member.identity for member in table.descriptor.members]
+        is_host = len(founders) > 1 and place.group.identity == min(founders)
+        is_move = is_host and bool(table.descriptor.continues)
+        if self.behavior != "late-move" or self._kept or not is_move:
+            return False
+        assert place._move.checkpoint is not None, "the node has drafted the table"
+        self._kept, self._kept_rolls = place._move.checkpoint.complete(table), _rolls_of(place)
+        place.group.set_roster(place._lobby.roster_after(table, place.group.roster))
+        self.frames += 1
+        self.on_keep(table.descriptor)
+        return True
+
+    def complete_late(self, place: TablePlace) -> None:
+        """Move to the kept table once that would undo a roll."""
+        if (table := self._kept) and not place.next_table and _rolls_of(place) > self._kept_rolls:
+            self._kept = None
+            store_new_table(place.group.player.data_dir, table, internet=place._inherited)
+            place._move_to(table)
 
     def _offer_forged_table(
         self, place: TablePlace, heard: Presence | None, presence: Presence
@@ -140,6 +167,10 @@ class FounderAttack:
                     self.fail(InvariantViolationError(text))
 
 
+def _rolls_of(place: TablePlace) -> int:
+    return sum(each.rolls for each in place._runtime.replica.final.game.sessions if each)
+
+
 def _start_of(table: Table) -> Checkpoint:
     proof = CheckpointProof(table.descriptor, table.accepts, (), b"", b"", table.start)
     return verify_checkpoint(encode(proof), verify)
@@ -173,7 +204,23 @@ def with_theft(state: ChainState, thief: int) -> ChainState:
 def cheating_founders(attack_of: Callable[[bytes], FounderAttack | None]) -> Iterator[None]:
     """Within this context, apply the attack that `attack_of` has for each node's identity key."""
     presence_for, supplied = TablePlace._presence_for, ResultExchange.supplied
-    move_to = TablePlace._move_to
+    move_to, place_step, lobby_step = TablePlace._move_to, TablePlace.step, Lobby.step
+    cheaters: dict[Lobby, tuple[TablePlace, FounderAttack]] = {}
+
+    def step_place(place: TablePlace) -> None:
+        if (attack := attack_of(place.group.identity)) is not None:
+            cheaters[place._lobby] = place, attack
+            attack.complete_late(place)
+        place_step(place)
+        cheaters.clear()
+
+    def step_lobby(lobby: Lobby, situation: Situation, now_ms: int) -> Table | None:
+        table = lobby_step(lobby, situation, now_ms)
+        place, attack = cheaters.get(lobby, (None, None))
+        if table and place and attack and attack.keeps(place, table):
+            lobby.cancel()
+            return None
+        return table
 
     def rewrite(place: TablePlace, peer: Peer, presence: Presence) -> Presence:
         presence, attack = presence_for(place, peer, presence), attack_of(place.group.identity)
@@ -190,6 +237,8 @@ def cheating_founders(attack_of: Callable[[bytes], FounderAttack | None]) -> Ite
     with (
         patch.object(TablePlace, "_presence_for", rewrite),
         patch.object(TablePlace, "_move_to", check_arrival),
+        patch.object(TablePlace, "step", step_place),
+        patch.object(Lobby, "step", step_lobby),
         patch.object(ResultExchange, "supplied", hide_results),
     ):
         yield

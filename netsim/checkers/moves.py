@@ -16,6 +16,7 @@ class Successor(msgspec.Struct, frozen=True, kw_only=True):
     """A table that continues the game of another.
 
     Attributes:
+        chain_id: Its id.
         blocks: The blocks of the game that it has kept, without the move.
         validators: Those of the earlier table after these blocks.
         founders: The computers that have signed it.
@@ -24,6 +25,7 @@ class Successor(msgspec.Struct, frozen=True, kw_only=True):
         is_after_end: The earlier table has ended with these blocks, for lack of validators.
     """
 
+    chain_id: bytes
     blocks: Sequence[GameBlock]
     validators: Sequence[int]
     founders: Collection[int]
@@ -46,7 +48,10 @@ class MoveChecker:
         """Check against `final_blocks`, the game from height 1, which the caller extends."""
         self._final_blocks = final_blocks
         self._successors: list[Successor] = []
-        self._signers: set[int] = set()
+        # For each computer, the successors that it has signed, and whether each needs its vote.
+        self._signed = defaultdict[int, dict[bytes, bool]](dict)
+        self._openers = defaultdict[bytes, set[int]](set)  # By successor.
+        self._voiders = defaultdict[bytes, set[int]](set)  # By successor.
         self._without_records: set[int] = set()
         self._revealers = defaultdict[bytes, set[int]](set)  # By the hash of the closing block.
         self._known_rolls: set[bytes] = set()
@@ -55,9 +60,45 @@ class MoveChecker:
         """Note that a computer no longer has final blocks that it had stored."""
         self._without_records.add(host)
 
-    def on_signature(self, host: int) -> None:
-        """Note that a computer's signature of a successor has left it."""
-        self._signers.add(host)
+    @property
+    def _signers(self) -> set[int]:
+        return {host for host, signed in self._signed.items() if signed}
+
+    def has_signed(self, host: int) -> bool:
+        """Return True if a signature keeps a computer from voting and revealing."""
+        return bool(self._signed[host])
+
+    def on_signature(self, host: int, successor: bytes, *, is_needed: bool) -> None:
+        """Note that a computer's signature has left it. `is_needed`: every block needs its vote."""
+        self._check_has_voided(host, successor)
+        self._signed[host][successor] = is_needed
+
+    def on_voided(self, host: int, successors: Collection[bytes]) -> None:
+        """Check the signatures that a computer has stored as void."""
+        for successor in sorted(self._signed[host].keys() & successors):
+            if not self._signed[host].pop(successor) or host in self._openers[successor]:
+                raise InvariantViolationError(
+                    f"left: host {host} voids its signature of a table that can play"
+                )
+            self._voiders[successor].add(host)
+            self._successors = [each for each in self._successors if each.chain_id != successor]
+
+    def on_open(self, host: int, successor: bytes) -> None:
+        """Check that a computer may open a successor."""
+        if host in self._voiders[successor]:
+            raise InvariantViolationError(
+                f"left: host {host} joins a table whose signature it has voided"
+            )
+        self._check_has_voided(host, successor)
+        self._openers[successor].add(host)
+
+    def _check_has_voided(self, host: int, successor: bytes) -> None:
+        """Check that a computer that turns to `successor` leaves no voidable signature behind."""
+        for other, is_needed in self._signed[host].items():
+            if is_needed and other != successor and host not in self._openers[other]:
+                raise InvariantViolationError(
+                    f"left: host {host} moves on without voiding its signature of a failed move"
+                )
 
     def on_return(self, host: int, validators: Sequence[int], *, has_clicked: bool) -> None:
         """Note that a computer takes part again. That is never allowed if its vote is needed.
@@ -66,10 +107,12 @@ class MoveChecker:
         """
         gone = {host} if has_clicked else self._signers
         if sum(slot not in gone for slot in validators) >= quorum_of(len(validators)):
-            self._signers.discard(host)
+            self._signed[host].clear()
 
     def on_successor(self, successor: Successor) -> None:
-        """Check a successor that a node has opened."""
+        """Check a successor that a node has opened, unless it is void and so never plays."""
+        if self._voiders[successor.chain_id]:
+            return
         self._successors.append(successor)
         self._check_rolls()
         self.check_blocks()
@@ -80,12 +123,12 @@ class MoveChecker:
 
     def on_vote(self, host: int) -> None:
         """Check that a computer may send a vote."""
-        if host in self._signers:
+        if self.has_signed(host):
             raise InvariantViolationError(f"left: host {host} votes after signing a successor")
 
     def on_share(self, host: int, close_hash: bytes) -> None:
         """Check that a computer may release its share of a roll."""
-        if host in self._signers and host not in self._revealers[close_hash]:
+        if self.has_signed(host) and host not in self._revealers[close_hash]:
             raise InvariantViolationError(
                 f"left: host {host} releases a share after signing a successor"
             )

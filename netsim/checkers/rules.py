@@ -58,7 +58,7 @@ RULES = {
     "spent-twice": "No player action is executed twice, regardless of its sequence number.",
     "start": "All nodes start within the time limit.",
     "carried": "A table that continues a game starts with exactly the ledger's game.",
-    "left": "After signing a successor, a node sends no vote or share that its table relies on.",
+    "left": "The signer of a move stays silent, unless it voids the table that it has signed.",
     "lost-bet": "A move keeps every final block, unless it cannot be sure to and has said so.",
     "rethrown": "No roll that anybody could know is thrown again.",
     "reopened": "A node that has finished a match, or counts its end, never plays on in it.",

@@ -5,7 +5,7 @@ from typing import Literal, TypeAlias
 Forwards = Literal["honest", "delay", "delay-large", "stall", "trickle", "drop", "close", "cut"]
 FounderCheat: TypeAlias = Literal[
     "withheld-signature", "two-drafts", "forged-start", "forged-checkpoint", "stale-checkpoint",
-    "hidden-settlement", "withheld-share", "forged-move",
+    "hidden-settlement", "withheld-share", "forged-move", "late-move",
 ]  # fmt: skip
 StatePart: TypeAlias = Literal[
     "epoch", "validators", "validators-without-seal", "height", "flags", "leader-seed", "secrets",

@@ -694,7 +694,7 @@ class FaultyLeader(NodeFault, tag="faulty-leader", frozen=True):
 
 
 class FaultyFounder(NodeFault, tag="faulty-founder", frozen=True):
-    """Full nodes cheat when a game moves to a new table. They sign nothing, and offer no results.
+    """Full nodes cheat when a game moves to a new table. They offer no results.
 
     Attributes:
         behavior: With `two-drafts`, a host replaces its draft once that is signed. A `forged-start`
@@ -702,6 +702,8 @@ class FaultyFounder(NodeFault, tag="faulty-founder", frozen=True):
             table's start, and with a `hidden-settlement` the last roll seems to be pending. With a
             `withheld-share`, the node also learns the dice and keeps them to itself. With a
             `forged-move`, a sole founder offers the others a table with a valid proof, and a theft.
+            With a `late-move`, a host keeps a signed table, and moves there after the next roll.
+            With any other behavior, the node signs nothing.
     """
 
     behavior: FounderCheat = "withheld-signature"

@@ -185,9 +185,9 @@ class Lobby:
         return () if self._since_ms is None else self._listed.keys()
 
     @property
-    def has_signed_move(self) -> bool:
-        """True while the node's consent has its signature of a table that continues a game."""
-        return self._signed is not None and bool(self.last_click.consent.accept)
+    def signed_move(self) -> Descriptor | None:
+        """The table that continues a game, while the node's consent has its signature of it."""
+        return self._signed if self.click is not None and self.click.consent.accept else None
 
     @property
     def last_click(self) -> Click:

@@ -5,14 +5,17 @@ merge each other's, until all report the same. Only then is a descriptor drafted
 module does no I/O and reads no clock.
 """
 
-from collections.abc import Collection, Iterable
+from collections.abc import Callable, Collection, Iterable
 from contextlib import suppress
+
+from msgspec.structs import replace
 
 from consensus.crypto.signing import verify
 from consensus.encoding import DecodeError, decode_as, encode
 from consensus.protocol.validators import faults_tolerated, quorum
 from node.group.downloads import Downloads, chunk_for
 from node.group.presence import Chunk, Presence
+from node.group.signatures import Signatures
 from node.proofs.checkpoint import Checkpoint, CheckpointProof, own_checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.carry import needs_every_share
@@ -29,22 +32,27 @@ class Move:
     """Finds the state from which a stopped table's game continues, and whether it may.
 
     Attributes:
-        has_left: This node has signed a successor. It then neither votes nor reveals here, unless
-            the table plays on without it.
         is_leaving: All founders have clicked. The node has stopped voting, but can still go back.
         checkpoint: The newest checkpoint that this node knows, once it has needed one.
     """
 
-    def __init__(self, table: Table, downloads: Downloads, *, has_left: bool) -> None:
-        """Prepare to continue the game of `table`."""
-        self.has_left, self.is_leaving = has_left, False
+    def __init__(
+        self, table: Table, downloads: Downloads, signatures: Callable[[], Signatures]
+    ) -> None:
+        """Prepare to continue the game of `table`. `signatures` returns the stored ones."""
+        self.is_leaving = False
         self.checkpoint: Checkpoint | None = None
-        self._table, self._downloads = table, downloads
+        self._table, self._downloads, self._signatures = table, downloads, signatures
         self._observed: object = None
         self._revealed_height: int | None = None  # None if this node cannot tell.
         self._limit: LossLimit | None = None
         self._encoded = b""
         self._successors: dict[Descriptor, Descriptor | None] = {}
+
+    @property
+    def has_left(self) -> bool:
+        """True if this node has signed a successor, and so neither votes nor reveals here."""
+        return self._signatures().has_left
 
     def observe(self, replica: Replica, stored: Result | None) -> None:
         """Take in what this node knows by itself: its chain, and its verified result, if any."""
@@ -84,16 +92,23 @@ class Move:
                         if self._limit is None or self._limit.allows(merged.settled):
                             self._adopt(merged)
 
-    def may_go_back(self, membership: Membership, others: Iterable[Presence]) -> bool:
-        """Return True if this node has left, but a quorum of the others stays at the table.
+    def go_back(self, membership: Membership, others: Iterable[Presence]) -> Signatures:
+        """Return the node's signatures, without those that a failed move lets it take back.
 
-        They can finalize and roll whatever this node does, so its silence protects nobody.
+        It voids its signature once a quorum is back at the table. A quorum that votes without it
+        frees it of any other signature too, because its silence then protects nobody.
         """
-        if self.is_leaving or not self.has_left:
-            return False
-        here = (each for each in others if each.chain_id == self._table.chain_id)
-        staying = [each.sender.identity for each in here if not each.is_suspended]
-        return remaining_validators(membership, staying) >= quorum(len(membership.validator_slots))
+        signatures, needed = self._signatures(), quorum(len(membership.validator_slots))
+        if self.is_leaving or not signatures.has_left:
+            return signatures
+        here = [each for each in others if each.chain_id == self._table.chain_id]
+        voting = [each.sender.identity for each in here if not each.is_suspended]
+        if remaining_validators(membership, voting) >= needed:
+            return replace(signatures.void_own(), is_bound=False)
+        # A host that still has a draft may be about to store the table.
+        back = [each.sender.identity for each in here if not any(c.draft for c in each.consent)]
+        has_quorum = remaining_validators(membership, (*back, signatures.identity)) >= needed
+        return signatures.void_own() if has_quorum and not membership.has_ended else signatures
 
     def _adopt(self, checkpoint: Checkpoint | None) -> None:
         # Two proofs of one checkpoint can differ, so a download must not span a change of proof.
@@ -135,7 +150,8 @@ class Move:
             self._successors[draft] = None
             with suppress(RefutedError):
                 self._successors[draft] = self.checkpoint.successor(draft)[0]
-        return self._successors[draft]
+        successor = self._successors[draft]
+        return None if successor is None or self._signatures().is_void(successor) else successor
 
 
 def remaining_validators(membership: Membership, founders: Collection[bytes]) -> int:

@@ -93,11 +93,13 @@ class OtherTables:
         stall: StallWatch,
         seat_request: SeatRequest,
         known_name: Callable[[bytes], str],
+        *,
+        history: OwnHistory,
     ) -> None:
         """`known_name` takes an identity key."""
         self._group, self._runtime, self._peers = group, runtime, group.peers
         self._stall, self._seat_request, self._known_name = stall, seat_request, known_name
-        self._history = OwnHistory(group, runtime)
+        self._history = history
         self._first_members = runtime.table.first_members()
         self._tables = WeakKeyDictionary[Peer, Table | None]()  # Verified once for each link.
         self._bound_for: dict[bytes, bytes] = {}  # A moving computer has no link for a while.
@@ -214,7 +216,7 @@ class OtherTables:
         )  # fmt: skip
 
     def _other_branches(self) -> Iterator[tuple[bytes, Branch]]:
-        """Yield each known computer that is at another table, with that table."""
+        """Yield each known computer that is at another table that is not void, with that table."""
         for identity, (peer, presence) in self._peers.heard().items():
             is_at_table = presence.table and (presence.dealers or presence.online)
             if peer.is_member or not (is_at_table and self._known_name(identity)):
@@ -224,8 +226,9 @@ class OtherTables:
                 sent = Table(signed.descriptor, signed.accepts, signed.addresses)
                 is_valid = sent.chain_id != self._runtime.table.chain_id and not sent.validate()
                 self._tables[peer] = sent if is_valid else None
-            table = self._tables[peer]
-            if table and (not presence.is_finished or self._history.has_ended(table.chain_id)):
+            if (table := self._tables[peer]) is None or self._history.is_void(table):
+                continue
+            if not presence.is_finished or self._history.has_ended(table.chain_id):
                 yield identity, Branch(
                     chain_id=table.chain_id, descriptor=table.descriptor, dealers=presence.dealers,
                     is_live=bool(presence.online), is_finished=bool(presence.is_finished),
@@ -334,7 +337,7 @@ class OtherTables:
     def prepare(self, table: Table, checkpoint: Checkpoint | None) -> None:
         """Check the table that the node is about to store. Raises `OperatorError`."""
         chosen, data_dir = self._chosen, self._group.player.data_dir
-        if chosen is None or table.chain_id != chosen.chain_id:
+        if chosen is None or table.chain_id != chosen.chain_id or self._history.is_void(table):
             raise OperatorError(Text("offer_changed"))
         if chosen.meeting is not None:
             if checkpoint is not None and not has_run(data_dir, table.chain_id):

@@ -10,7 +10,8 @@ from node.errors import OperatorError
 from node.group.branches import Branch, fits_history, has_same_rules, may_go_back
 from node.group.move import may_lose_bets
 from node.group.open_group import OpenGroup
-from node.group.stored_tables import has_run
+from node.group.signature_store import SignatureStore
+from node.group.stored_tables import has_run, may_have_run
 from node.proofs.checkpoint import Checkpoint
 from node.replica.genesis import Descriptor
 from node.replica.loss_limit import LossLimit
@@ -19,15 +20,18 @@ from node.results.standings import Decision, HeldResult, Source
 from node.results.summary import Status
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.journal import open_for_reading
+from node.storage.table_file import Table
 from node.texts import Text
 
 
 class OwnHistory:
     """The tables and results that a node has of the game that it is playing."""
 
-    def __init__(self, group: OpenGroup, runtime: ProtocolRuntime) -> None:
+    def __init__(
+        self, group: OpenGroup, runtime: ProtocolRuntime, signatures: SignatureStore
+    ) -> None:
         """`runtime` runs the node's current table."""
-        self._runtime, self._group = runtime, group
+        self._runtime, self._group, self._signatures = runtime, group, signatures
         self._results, self._data_dir = group.results, group.player.data_dir
         self._missed: tuple[HeldResult, Branch] | None = None
 
@@ -46,6 +50,19 @@ class OwnHistory:
             return True
         own = self._results.own(branch.chain_id)
         return own is not None and may_go_back(own.summary.validators, self._group.identity)
+
+    def is_void(self, table: Table) -> bool:
+        """Return True if a table can never play, because it needs a void signature (PROTOCOL 15.6).
+
+        A final block proves that all needed founders have voted there, whatever they say now.
+        """
+        result, signatures = self._results.verified(table.chain_id), self._signatures.value
+        if result is not None and result.summary.height > table.descriptor.start_height:
+            return False
+        if signatures.is_void(table.descriptor):
+            return True
+        has_given_up = signatures.has_given_up(table.descriptor)
+        return has_given_up and not may_have_run(self._data_dir, table.chain_id)
 
     def has_ended(self, chain_id: bytes) -> bool:
         """Return True if a verified result proves that a table has ended."""

@@ -59,6 +59,8 @@ CHUNK_BYTES = 128 << 10
 """The bytes of a checkpoint that one presence carries. A party's checkpoint needs only one."""
 DECLINED_MAX = 64
 LEFT_OUT_MAX = 64
+VOIDED_MAX = 32
+"""The most void signatures that a computer announces in one game. Each has taken a click."""
 REFUSAL_CHARS_MAX = 200
 DECISIONS_MAX = 256
 """The most decisions that a cluster shares. An older one lasts at the nodes that have heard it."""
@@ -289,6 +291,7 @@ class Presence(Record, frozen=True):
         joins: The id of the table whose offer the node's player has accepted, or empty.
         welcomes: 1 if the recipient joins the node's table, and nobody moves the other way.
         cluster: Present if the node has a cluster secret.
+        voided: The ids of the tables of its game whose signatures the node has voided.
     """
 
     sender: Computer
@@ -315,6 +318,7 @@ class Presence(Record, frozen=True):
     joins: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
     welcomes: Bit = 0
     cluster: Annotated[tuple[ClusterStatus, ...], _OPTIONAL] = ()
+    voided: Annotated[tuple[Bytes32, ...], Meta(max_length=VOIDED_MAX)] = ()
 
 
 def presence_frame(presence: Presence) -> bytes:

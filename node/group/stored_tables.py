@@ -81,6 +81,12 @@ def has_run(data_dir: DataDir, chain_id: bytes) -> bool:
     return (data_dir.table_dir(chain_id).root / STORE_FILE).exists()
 
 
+def may_have_run(data_dir: DataDir, chain_id: bytes) -> bool:
+    """Like `has_run`, but also True for a deleted table, which leaves its signing watermark."""
+    watermark = SigningWatermark(data_dir.table_dir(chain_id).root, chain_id)
+    return has_run(data_dir, chain_id) or watermark.position > (0, 0)
+
+
 def read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list[StoredGame]]:
     """Return the results and the games of a player who has no running node.
 

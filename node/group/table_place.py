@@ -15,8 +15,7 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from consensus.crypto.signing import key_id
-from node import system
-from node.errors import NoTableError, OperatorError, trying_to, unless_results_are_lost
+from node.errors import NoTableError, OperatorError, unless_results_are_lost
 from node.game.params import decode_params, encode_params
 from node.game.receipts import receipt_text
 from node.group.addresses import to_share
@@ -35,10 +34,12 @@ from node.group.lobby import (
 from node.group.move import Move, may_lose_bets, remaining_validators
 from node.group.open_group import OpenGroup, Place
 from node.group.other_tables import OtherTables
+from node.group.own_history import OwnHistory
 from node.group.peers import Peer, Session
 from node.group.presence import Chunk, ClusterStatus, Computer, Presence, Terms
 from node.group.removals import Removals
 from node.group.roster import Entry
+from node.group.signature_store import SignatureStore
 from node.group.stall_watch import StallWatch
 from node.group.unattended_table import UnattendedTable
 from node.network.address_book import AddressEntry, load_address_book
@@ -55,7 +56,6 @@ from node.runtime.events import GroupChanged
 from node.runtime.reporting import absent_validators
 from node.runtime.runtime import ProtocolRuntime
 from node.settings.table_rules import change_params, changed_settings
-from node.storage.files import write_file
 from node.storage.internet import InternetSettings
 from node.storage.table_file import Table, member_of
 from node.texts import Text, Wording
@@ -119,12 +119,13 @@ class TablePlace(Place):
         self._runtime, self._exchange = runtime, exchange
         self._counters = runtime.mesh.counters
         self.removals = Removals(runtime, group.notices, lambda: group.roster, group.set_roster)
-        self._marker = group.player.data_dir.table_dir(table.chain_id).superseded
-        self._move = Move(table, self._downloads, has_left=self._marker.exists())
+        self._signatures = SignatureStore(group.player.data_dir, table, group.identity)
+        self._move = Move(table, self._downloads, lambda: self._signatures.value)
         runtime.is_suspended = self._move.has_left
         self._stall = StallWatch(runtime, group.peers)
+        history = OwnHistory(group, runtime, self._signatures)
         self._other_tables = OtherTables(
-            group, runtime, self._stall, self._seat_request, self._known_name
+            group, runtime, self._stall, self._seat_request, self._known_name, history=history
         )
         self._unattended: UnattendedTable | None = None
         if group.player.unattended is not None:
@@ -303,7 +304,8 @@ class TablePlace(Place):
 
     @override
     def _presence(self) -> Presence:
-        presence, desk = super()._presence(), self.group.desk
+        voided = self._signatures.value.voided_by(self.group.identity)
+        presence, desk = replace(super()._presence(), voided=voided), self.group.desk
         if self.next_table is not None:
             return presence
         venue = self.venue()
@@ -567,6 +569,8 @@ class TablePlace(Place):
     def _observe(self) -> None:
         self._note_removals()
         self.removals.enforce()
+        known = (p for key, p in self.group.peers.presences().items() if self.knows(key))
+        self._signatures.set(self._signatures.value.hear(known))
         self._other_tables.observe()
         self._cancel_moot_click(has_rolled=self._stall.sample())
         self._advance_move()
@@ -592,7 +596,7 @@ class TablePlace(Place):
         move, lobby, replica = self._move, self._lobby, self._runtime.replica
         was_held = move.is_roll_held
         has_roll = bool(replica.notarized.closed) or move.is_roll_held
-        if not lobby.has_signed_move and (self._is_moving or (has_roll and self._is_stopped)):
+        if lobby.signed_move is None and (self._is_moving or (has_roll and self._is_stopped)):
             move.observe(replica, self.group.results.verified(self._chain_id))
             present = self._present().items() if self._is_moving else ()
             move.hear(presence for key, presence in present if key in lobby.founders)
@@ -602,35 +606,30 @@ class TablePlace(Place):
         if lobby.click and lobby.click.consent.terms.continues and not may_continue:
             lobby.cancel()
         move.set_leaving(is_leaving=self._is_moving)
-        if move.may_go_back(self._membership, self._present().values()):
-            with trying_to(f"delete {self._marker}"):
-                system.remove(self._marker)
-                system.sync_directory(self._marker.parent)
-            move.has_left = False
+        signatures = move.go_back(self._membership, self._present().values())
+        if signatures.voidable != self._signatures.value.voidable:
+            lobby.cancel()  # The same click would lead to the same draft, which is now void.
+        self._signatures.set(signatures)
         # A node that is catching up has no checkpoint to report, and must first go on.
         self._runtime.is_suspended = (
             move.has_left or bool(move.report) or self.removals.is_suspended
         )
 
-    def _leave(self) -> None:
-        """Record durably that this node has stopped voting here. Raises `OperatorError`."""
-        if not self._move.has_left:
-            write_file(self._marker, b"This game has moved to another table.\n", replace=True)
-            self._move.has_left = True
-            log.info("left for a signed table height=%d", self._runtime.replica.final.height)
-
     @override
     def _store_founded(self, table: Table) -> Table:
-        if table.descriptor.continues:
-            assert self._move.checkpoint is not None, "this node has signed the table's start"
-            table = self._move.checkpoint.complete(table)
-            self._leave()
-            path = self.group.player.data_dir.table_dir(table.chain_id).address_book
-            book = load_address_book(path, table)
-            for entry in self._runtime.book.entries():  # The new table dials those who are absent.
-                if entry.addresses and table.slot_of(entry.identity) is None:
-                    book.prefer_addresses(entry.identity, entry.addresses)
-        return super()._store_founded(table)
+        if not table.descriptor.continues:
+            return super()._store_founded(table)
+        assert self._move.checkpoint is not None, "this node has signed the table's start"
+        table = self._move.checkpoint.complete(table)
+        self._signatures.set(self._signatures.value.sign(table.descriptor))
+        path = self.group.player.data_dir.table_dir(table.chain_id).address_book
+        book = load_address_book(path, table)
+        for entry in self._runtime.book.entries():  # The new table dials those who are absent.
+            if entry.addresses and table.slot_of(entry.identity) is None:
+                book.prefer_addresses(entry.identity, entry.addresses)
+        super()._store_founded(table)
+        self._signatures.set(self._signatures.value.leave())
+        return table
 
     @property
     def is_live(self) -> bool:
@@ -729,8 +728,8 @@ class TablePlace(Place):
 
     @override
     def _update(self, situation: Situation) -> None:
-        if self._lobby.has_signed_move:
-            self._leave()  # The signature is sent after this step.
+        if (signed := self._lobby.signed_move) is not None:  # It is sent after this step.
+            self._signatures.set(self._signatures.value.sign(signed))
         if self._is_moving != self._move.is_leaving:
             self.group.wake()
         if self._lobby.click is not None:  # The player has pressed Continue in the meantime.
@@ -911,9 +910,10 @@ class TablePlace(Place):
         self, table: Table, checkpoint: Checkpoint | None, members: Sequence[AddressEntry]
     ) -> None:
         self._other_tables.prepare(table, checkpoint)
+        self._signatures.set(self._signatures.value.void_own(unless=table.chain_id))
         super()._store_admitted(table, checkpoint, members)
         if self._other_tables.conclude():
-            self._leave()
+            self._signatures.set(self._signatures.value.leave())
 
 
 def _without_vote(presence: Presence) -> Presence:

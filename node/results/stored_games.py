@@ -214,7 +214,7 @@ def delete_table(data_dir: DataDir, chain_id: bytes) -> None:
     """Delete a table's files, except its signing watermark. An interrupted call can be repeated.
 
     The watermark stays because this node could join the same table again, and must then not sign
-    conflicting votes. `TableDir.superseded` stays too.
+    conflicting votes. `TableDir.superseded` and `TableDir.void_signatures` stay too.
 
     Raises:
         OperatorError: A node is running at the table, it is the current table and unfinished, its
@@ -245,7 +245,8 @@ def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
             shutil.rmtree(table_dir.root / RING_DIR, ignore_errors=True)
             # The table stays listed until its file is deleted, so that is done last.
             last = table_dir.table.name
-            others = {WATERMARK_FILE, STORE_FILE, LOCK_FILE, table_dir.superseded.name, last}
+            kept = WATERMARK_FILE, table_dir.superseded.name, table_dir.void_signatures.name
+            others = {*kept, STORE_FILE, LOCK_FILE, last}
             for name in (STORE_FILE, *sorted(set(TABLE_FILES) - others), last):
                 system.remove(table_dir.root / name)
             system.sync_directory(table_dir.root)

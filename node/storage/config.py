@@ -45,7 +45,7 @@ APP_FILES = ("bitcraps-app.bin", APP_LOG_FILE, "bitcraps-version.txt", "control.
 TABLE_FILES = (
     "table.bin", "peers.bin", "store.db", "store.db-wal", "store.db-shm", "store.db-journal",
     "store.lock", "steps.bin", "sign.mark", "statistics.json", "internet.bin", "superseded.txt",
-    "start.bin",
+    "start.bin", "void.bin",
 )  # fmt: skip
 """The files of a table directory, except those of the flight recorder."""
 CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
@@ -82,6 +82,11 @@ class TableDir(msgspec.Struct, frozen=True):
     def superseded(self) -> Path:
         """The path of a file that exists once this node has left for a table that continues it."""
         return self.root / "superseded.txt"
+
+    @property
+    def void_signatures(self) -> Path:
+        """The path of the void signatures of the game that began at this table, if it has any."""
+        return self.root / "void.bin"
 
 
 def load_internet(table_dir: TableDir) -> InternetSettings | None:

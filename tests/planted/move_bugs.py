@@ -9,12 +9,14 @@ from netsim.runner.patcher import Patcher
 from node.game.params import decode_params
 from node.game.session import GameSession
 from node.game.state import GameState
-from node.group import move
+from node.group import move, signatures
 from node.group.branches import Meeting
 from node.group.lobby import Lobby, Situation
 from node.group.move import Move
 from node.group.other_tables import OtherTables
 from node.group.own_history import OwnHistory
+from node.group.signature_store import SignatureStore
+from node.group.signatures import Signatures
 from node.group.stall_watch import StallWatch
 from node.group.table_place import TablePlace
 from node.proofs import checkpoint
@@ -36,8 +38,12 @@ from tests.stress.lids import (
     LID,
     at_message,
     cheating,
+    distracted,
     failed_move,
     forged_move,
+    founder,
+    late_move,
+    late_move_unseen,
     lid,
     party,
 )
@@ -57,10 +63,6 @@ def _cut_off(node: int, at: str, duration: str = "1h") -> str:
     return f'kind = "partition", nodes = [{node}], at = "{at}", for = "{duration}"'
 
 
-def _distracted(node: int, at: str, duration: str = "1h") -> str:
-    return f'kind = "distraction", nodes = [{node}], at = "{at}", for = "{duration}"'
-
-
 def _match(seconds: int, *faults: str, buttons: Sequence[str]) -> str:
     """Return a match of one hand at two computers, whose players roll as soon as they can."""
     return party(2, seconds, *faults, buttons=buttons, roll_ms=0) + _SHORT_MATCH
@@ -78,17 +80,20 @@ MOVE_SCENARIOS = {
         buttons=_NO_NEXT_GAME,
     ),
     "failed-move": party(3, 35, lid(2), *failed_move(3)),
+    "failed-move-of-four": party(6, 50, lid(4, 5), *(founder("late-move", n) for n in range(4))),
+    "late-move": late_move(3),
+    "late-move-unseen": late_move_unseen(),
     "two-drafts": cheating("two-drafts"),
     "forged-start": cheating("forged-start"),
     "forged-checkpoint": cheating("forged-checkpoint"),
     "forged-move": forged_move(),
     "equal-halves": party(2, 38, _cut_off(1, "19s")) + "liveness.rolls = 0",
     "one-half-finishes": _match(
-        50, _cut_off(1, "2s", "40s"), _distracted(1, "18s"), buttons=_NO_NEXT_GAME,
+        50, _cut_off(1, "2s", "40s"), distracted(1, "18s"), buttons=_NO_NEXT_GAME,
     ),
     "both-halves-finish": _match(60, _cut_off(1, "6s"), buttons=["continue"]),
     "end-confirmed": _match(
-        50, _distracted(0, "0s", "3s"), _distracted(1, "0s"),
+        50, distracted(0, "0s", "3s"), distracted(1, "0s"),
         'kind = "crash", nodes = [1], at = "2s", for = "1h"', buttons=["continue"],
     ),
     "match-ended-early": _match(8, 'kind = "end-game", at = "6s"', buttons=[]),
@@ -119,13 +124,42 @@ def _asked_too_soon(patcher: Patcher) -> None:
 @bug("leaving-not-stored", rule="rethrown", scenario="last-vote-lost", seeds=1)
 def _leaving_not_stored(patcher: Patcher) -> None:
     """A founder forgets that it has left, and releases its old shares."""
-    patcher.patch(TablePlace, "_leave", lambda _self: None)
+    patcher.patch(SignatureStore, "set", lambda _self, _signatures: None)
 
 
 @bug("signer-votes-again", rule="left", scenario="failed-move", seeds=1)
 def _signer_votes_again(patcher: Patcher) -> None:
     """A founder that has signed goes back as soon as the move seems to have failed."""
-    patcher.patch(Move, "may_go_back", lambda self, *_: self.has_left and not self.is_leaving)
+
+    def forget(self: Move, *_: Any) -> Signatures:
+        stored = self._signatures()
+        return stored if self.is_leaving else Signatures(identity=stored.identity)
+
+    patcher.patch(Move, "go_back", forget)
+
+
+@bug("signature-kept-valid", rule="left", scenario="late-move", seeds=1)
+def _signature_kept_valid(patcher: Patcher) -> None:
+    """A founder signs a second move without voiding its signature of the first."""
+    patcher.patch(Signatures, "void_own", lambda self, **_: self)
+
+
+@bug("void-table-offered", rule="left", scenario="late-move", seeds=1)
+def _void_table_offered(patcher: Patcher) -> None:
+    """A founder is offered the table whose signature it has voided."""
+    patcher.patch(OwnHistory, "is_void", lambda _self, _table: False)
+
+
+@bug("void-unheard", rule="left", scenario="late-move-unseen", seeds=1)
+def _void_unheard(patcher: Patcher) -> None:
+    """A computer joins a table although a founder has told it that its signature is void."""
+    patcher.patch(Signatures, "hear", lambda self, _presences: self)
+
+
+@bug("needless-signature-voided", rule="left", scenario="failed-move-of-four", seeds=1)
+def _needless_signature_voided(patcher: Patcher) -> None:
+    """A founder voids its signature of a table that can play without its vote."""
+    patcher.patch(signatures, "faults_tolerated", lambda _count: 0)
 
 
 @bug("click-signs-twice", rule="consent", scenario="two-drafts", seeds=1)

@@ -70,7 +70,9 @@ class Room:
         """Make computer 0 leave the table as in a move, while its links stay up."""
         place = self.computers[0].place
         assert isinstance(place, TablePlace)
-        vars(place._move).update(has_left=True, may_go_back=lambda *_: False)
+        signatures = place._signatures
+        signatures.value = signatures.value.leave()
+        vars(place._move).update(go_back=lambda *_: signatures.value)
 
     def close_lid(self, seconds: int = 100, index: int = 0) -> None:
         self.computers[index].process.suspend(seconds * 1_000_000)

@@ -97,6 +97,43 @@ def cheating(cheat: FounderCheat) -> str:
     return party(3, 62, founder(cheat, HOSTS[3]), lid(2, at_ms=ROLL_MS + 9))
 
 
+def distracted(node: int, at: str, duration: str = "1h") -> str:
+    """Return the keys of a fault with which a player does not look at the screen."""
+    return f'kind = "distraction", nodes = [{node}], at = "{at}", for = "{duration}"'
+
+
+def late_move(computers: int, *more: str, away: float = 3_600) -> str:
+    """Return a scenario whose host keeps a signed table, moves there after a roll, and stays.
+
+    All but two computers are `away` for these seconds. `more` has the keys of further faults.
+    """
+    host, absence = HOSTS[computers], lid(*range(2, computers), seconds=away)
+    return party(
+        computers, 50, founder("late-move", host), distracted(host, "40100ms"), absence, *more
+    )
+
+
+def late_move_after_return(computers: int) -> str:
+    """Return a `late_move` whose roll is at the old table, because the host clicks only once."""
+    return late_move(computers, distracted(HOSTS[computers], f"{29 + computers}s", "6s"), away=16)
+
+
+def late_move_unseen() -> str:
+    """Return a `late_move` in which the signer tells node 2, and is away when the host completes.
+
+    Node 2 restarts in between, and its player does not look at the screen until then.
+    """
+    restart = 'kind = "crash", nodes = [2], at = "41s", for = "1s"'
+    return late_move(3, lid(1, at_ms=40_020), distracted(2, "19s", "23s"), restart, away=16.5)
+
+
+def failed_move_in_roll(closed_ms: int) -> str:
+    """Return a scenario with a failed move, in which node 2 is not heard from `closed_ms` on."""
+    unheard = f'groups = [[2], [0, 1]], oneway = true, at = "{closed_ms}ms", for = "1h"'
+    faults = f'kind = "partition", {unheard}', lid(2, at_ms=21_000), *failed_move(3)
+    return party(3, 35, *faults, roll_ms=20_500)
+
+
 def forged_move() -> str:
     """Return a scenario in which node 1 is offered a table that robs it, then the true one."""
     new_links = 'kind = "reset", nodes = [1], at = "45s"'  # A link's table is read only once.
@@ -198,6 +235,8 @@ def _series() -> Iterator[tuple[str, Series]]:
         for size in 2, 3, 4:
             absence = lid(*range((size + 1) // 2, size), seconds=17)
             yield f"return-{name}-{size}", Series(size, seconds, in_move, (absence,), "Rejoin")
+        cheat = founder("late-move", HOSTS[3])
+        yield f"late-{name}-3", Series(3, 68, in_move, (lid(2), cheat), "Continue")
     for size in 3, 4:
         absence = lid(*range(2, size), seconds=14)
         yield f"return-in-move-{size}", Series(size, 39, DELAY, (absence,), "Continue")

@@ -6,12 +6,17 @@ import pytest
 
 from netsim.scenario.cheats import FounderCheat
 from tests.stress.lids import (
+    HOSTS,
     LAST_SHARE,
     LAST_VOTE,
     SERIES,
     cheating,
     failed_move,
+    failed_move_in_roll,
     forged_move,
+    late_move,
+    late_move_after_return,
+    late_move_unseen,
     lid,
     party,
     play,
@@ -33,7 +38,7 @@ def test_lost_message_decides_what_becomes_of_the_roll(series: str, nth: int, fa
 
 
 @pytest.mark.extended
-@pytest.mark.parametrize("cheat", [c for c in get_args(FounderCheat) if c != "forged-move"])
+@pytest.mark.parametrize("cheat", sorted({*get_args(FounderCheat)} - {"forged-move", "late-move"}))
 def test_cheating_host_gets_no_false_signature_and_no_other_roll(cheat: FounderCheat) -> None:
     evening = play(cheating(cheat), until_ms=60_000)
     assert "faulty-founder" in [record.kind for record in evening.faults]
@@ -56,16 +61,30 @@ def test_founder_that_has_signed_goes_back_to_a_table_that_plays_on() -> None:
     assert play(party(4, 35, lid(2, 3), *failed_move(4))).fate == "not moved"
 
 
-@pytest.mark.extended
-def test_founder_that_has_signed_learns_the_newer_block_of_one_who_returns() -> None:
+@pytest.mark.parametrize("closed_ms", [20_503, 20_505], ids=["notarized", "final"])
+def test_play_goes_on_without_a_click_once_all_are_back_after_a_failed_move(closed_ms: int) -> None:
     # Only node 2 gets all votes for the block that closes betting, whose leader is another node.
-    unheard = (
-        'kind = "partition", groups = [[2], [0, 1]], oneway = true, at = "20503ms", for = "1h"'
-    )
-    evening = play(party(3, 35, unheard, lid(2, at_ms=21_000), *failed_move(3), roll_ms=20_500))
-    assert evening.fate == "roll thrown anew"
-    assert evening.times_of("table", "table 2 continues a game: player 0, player 1, player 2")
-    assert not evening.times_of("press", "without") + evening.times_of("press", "Cancel")
+    evening = play(failed_move_in_roll(closed_ms))
+    assert evening.fate == "not moved"
+    assert evening.times_of("press", "Continue")
+    assert not evening.times_of("press", from_ms=34_000)
+
+
+@pytest.mark.parametrize("computers", [3, pytest.param(4, marks=pytest.mark.extended)])
+@pytest.mark.parametrize("is_back", [False, True])
+def test_nobody_follows_a_host_that_completes_a_move_late(computers: int, is_back: bool) -> None:
+    scenario, late = (late_move_after_return, 2) if is_back else (late_move, 3)
+    evening = play(scenario(computers))
+    (completed_ms,) = evening.times_of("table", f"table {late} continues a game")
+    assert evening.times_of("roll")[0] <= completed_ms
+    visitors = [event.host for event in evening.events if event.text == f"opens table {late}"]
+    assert visitors == [HOSTS[computers]]
+
+
+@pytest.mark.extended
+def test_computer_that_was_told_avoids_a_void_table_after_a_restart() -> None:
+    evening = play(late_move_unseen())
+    assert [event.host for event in evening.events if event.text == "opens table 3"] == [0]
 
 
 @pytest.mark.extended

@@ -1,4 +1,4 @@
-"""Shows the checkers the signatures and dice shares that leave a node outside consensus."""
+"""Shows the checkers the signatures and dice shares that travel outside consensus."""
 
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -6,15 +6,20 @@ from unittest.mock import patch
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
+from netsim.checkers.invariants import InvariantViolationError
 from netsim.model.virtual_sockets import HOST
 from netsim.tiers.node.party import Party
 from node.group import peers
-from node.group.presence import Presence, presence_frame
+from node.group.presence import Presence, parse_presence, presence_frame
+from node.group.table_place import TablePlace
 from node.replica.genesis import Descriptor, chain_id_of
 from node.results.evidence import ResultEvidence
 from node.results.result_exchange import ResultExchange
 from node.results.summary import Result
-from node.storage.table_file import Accept
+from node.storage.table_file import Accept, Table
+
+HEARING_MS = 1_000
+"""How long a node may take to act on the message that a signature is void."""
 
 
 class GroupMessages:
@@ -24,16 +29,26 @@ class GroupMessages:
         self._tables, self._computers = party.tables, party.computers
         self._drafts: dict[bytes, Descriptor] = {}
         self._offered: set[tuple[int, Result]] = set()
+        self._told_ms: dict[tuple[int, int, bytes], int] = {}  # By recipient, signer and table.
 
     @contextmanager
     def installed(self) -> Iterator[None]:
         """Read the messages within this context."""
-        supplied = ResultExchange.supplied
+        supplied, move_to = ResultExchange.supplied, TablePlace._move_to  # noqa: SLF001
 
         def encode_presence(presence: Presence) -> bytes:
             if self._computers[HOST.get()].is_running:
                 self._read_presence(HOST.get(), presence)
             return presence_frame(presence)
+
+        def decode_presence(frame: bytes, sender: bytes) -> Presence:
+            presence = parse_presence(frame, sender)
+            self._note_voided(HOST.get(), presence)
+            return presence
+
+        def move(place: TablePlace, table: Table) -> None:
+            self._check_move(self._tables.hosts.numbers[place.group.identity], table)
+            move_to(place, table)
 
         def supply(exchange: ResultExchange, peer: bytes) -> list[Result]:
             host, results = HOST.get(), supplied(exchange, peer)
@@ -45,6 +60,8 @@ class GroupMessages:
 
         with (
             patch.object(peers, "presence_frame", encode_presence),
+            patch.object(peers, "parse_presence", decode_presence),
+            patch.object(TablePlace, "_move_to", move),
             patch.object(ResultExchange, "supplied", supply),
         ):
             yield
@@ -60,6 +77,24 @@ class GroupMessages:
             if not (attack and attack.forged and attack.forged.descriptor == signed.descriptor):
                 self._tables.note_signature(host, signed.descriptor)
 
+    def _note_voided(self, host: int, presence: Presence) -> None:
+        place, key = self._computers[host].place, presence.sender.identity
+        if presence.voided and isinstance(place, TablePlace) and place.knows(key):
+            for chain_id in presence.voided:
+                told = host, self._tables.hosts.numbers[key], chain_id
+                self._told_ms.setdefault(told, self._tables.now_ms())
+
+    def _check_move(self, host: int, table: Table) -> None:
+        """Check that an honest node does not move to a table that it was told is void."""
+        tables, now_ms = self._tables, self._tables.now_ms()
+        for signer in tables.needed_hosts(table.descriptor):
+            told_ms = self._told_ms.get((host, signer, table.chain_id), now_ms)
+            if now_ms > told_ms + HEARING_MS and self._computers[host].founder is None:
+                with tables.checking(tables.by_chain[table.descriptor.origins[-1].chain_id]):
+                    raise InvariantViolationError(
+                        f"left: node {host} joins a table whose signature node {signer} has voided"
+                    )
+
     def _read_result(self, host: int, result: Result) -> None:
         if not result.evidence or not (table := self._tables.by_chain.get(result.summary.chain_id)):
             return
@@ -72,4 +107,5 @@ class GroupMessages:
                 holders = [invariants.host_of(epoch, parse_envelope(r).kid) for r in known.reveals]
                 holders += (invariants.keys_at(epoch)[share.holder][0] for share in known.proven)
                 if host in table.hosts and (slot := table.hosts.index(host)) in holders:
+                    self._tables.read_voided(host, table)
                     table.moves.on_share(slot, known.close_hash)

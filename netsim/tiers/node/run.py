@@ -157,6 +157,7 @@ class NodeTierRun(TableRun):
             equivocators=[index for index, behavior in leader_faults if behavior == "equivocating"],
             params=self.scenario.params,
             runtimes=self.runtimes,
+            data_dirs=[node.data_dir for node in self.computers],
         )
 
     def _make_behavior(self, host: int) -> Behavior:
@@ -457,7 +458,8 @@ class NodeTierRun(TableRun):
                 span = start(evidence=lambda: forwarder.frames, replaces=True)
                 return partial(stop, span, partial(setattr, node, "forwarder", None))
             case s.FaultyFounder(behavior=behavior):
-                founder = node.founder = FounderAttack(behavior, self._fail)
+                on_keep = partial(self.tables.note_kept, node.index)
+                founder = node.founder = FounderAttack(behavior, self._fail, on_keep)
                 span = start(evidence=lambda: founder.frames, replaces=True)
                 return partial(stop, span, partial(setattr, node, "founder", None))
             case _:

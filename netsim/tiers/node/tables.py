@@ -35,7 +35,7 @@ from netsim.checkers.consent import Consents
 from netsim.checkers.custom import InvariantMonitor, TableView
 from netsim.checkers.decisions import Decisions
 from netsim.checkers.durability import check_recovered
-from netsim.checkers.invariants import Invariants, InvariantViolationError, envelope_in
+from netsim.checkers.invariants import Invariants, InvariantViolationError, envelope_in, quorum_of
 from netsim.checkers.moves import MoveChecker, Successor
 from netsim.checkers.screens.page import PageChecker
 from netsim.checkers.screens.record import TableRecord
@@ -50,8 +50,9 @@ from node.game.params import GameParams, JoinRule
 from node.game.receipts import BlockResult
 from node.game.registry import valid_rules
 from node.group.desk import verified_applicant
+from node.group.signature_store import load_void_signatures
 from node.replica.effects import BlockExecuted, DiceRevealed, PeerId, ReplicaEffect
-from node.replica.genesis import Descriptor
+from node.replica.genesis import Descriptor, chain_id_of
 from node.replica.membership import Admit, Remove, request_id
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
@@ -59,6 +60,7 @@ from node.replica.state import ChainState
 from node.results.report import GameTable
 from node.runtime.runtime import ProtocolRuntime
 from node.storage import store
+from node.storage.config import DataDir
 from node.storage.table_file import Table, params_of
 
 _DERIVED_PARAMS = ("bank", "barred", "rules")
@@ -77,6 +79,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
         equivocators: Those among them that sign conflicting votes.
         params: The rules that the players want.
         runtimes: Returns the event loop of each computer that is at a table, by host number.
+        data_dirs: Each computer's data directory.
     """
 
     names: Sequence[str]
@@ -87,6 +90,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     equivocators: Sequence[int]
     params: GameParams
     runtimes: Callable[[], Mapping[int, ProtocolRuntime]]
+    data_dirs: Sequence[DataDir]
 
     def is_friend(self, key: str) -> bool:
         """Return True unless this identity key, in hexadecimal, is a stranger's."""
@@ -203,6 +207,7 @@ class ObservedTables:
         self.sizes = SMALL_SIZES if run.scenario.limits.small_screens else Sizes()
         self.last_opened: dict[tuple[int, bytes], ObservedTable] = {}
         """For each host and game, the table at which the host was last."""
+        self._kept: set[tuple[int, Descriptor]] = set()
         self._invariants, self._fail = run.registry.invariants, fail
 
     def __iter__(self) -> Iterator[ObservedTable]:
@@ -249,10 +254,17 @@ class ObservedTables:
     ) -> None:
         """Check that a node may open `table` with `state`. `previous` has the same game."""
         consents, is_return = self.hosts.consents[host], host in table.visitors
+        if (host, table.table.descriptor) in self._kept:
+            table.visitors[host] = True
+            return
         present, may_discard = [self.hosts.names[n] for n in table.visitors], consents.may_discard
         table.visitors[host] = consents.use(table.table.descriptor, present, is_return=is_return)
         if previous is None:
             return
+        for left in (each for each in (previous, table.earlier) if each and host in each.hosts):
+            with self.checking(left):
+                self.read_voided(host, left)
+                left.moves.on_open(left.hosts.index(host), table.table.chain_id)
         if not table.visitors[host]:
             raise InvariantViolationError(f"consent: node {host} changes its validators, unasked")
         own = previous.blocks[: previous.stored_height(host)]
@@ -278,7 +290,28 @@ class ObservedTables:
         if descriptor.origins and host in founders and descriptor not in consents.signed:
             with self.checking(earlier := self.by_chain[descriptor.origins[-1].chain_id]):
                 consents.sign(descriptor)
-                earlier.moves.on_signature(earlier.hosts.index(host))
+                self.read_voided(host, earlier)
+                earlier.moves.on_signature(
+                    earlier.hosts.index(host), chain_id_of(descriptor),
+                    is_needed=host in self.needed_hosts(descriptor),
+                )  # fmt: skip
+
+    def note_kept(self, host: int, descriptor: Descriptor) -> None:
+        """Note that a cheater has a signed table, to which it may move at any time."""
+        self.hosts.consents[host].sign(descriptor)
+        self._kept.add((host, descriptor))
+
+    def needed_hosts(self, descriptor: Descriptor) -> list[int]:
+        """Return the founders of a table whose votes every block needs at first."""
+        keys = [descriptor.members[slot].identity for slot in descriptor.validators]
+        return [self.hosts.numbers[key] for key in keys if quorum_of(len(keys)) == len(keys)]
+
+    def read_voided(self, host: int, table: ObservedTable) -> None:
+        """Show the checker of `table` which signatures a computer has voided on its disk."""
+        if table.moves.has_signed(slot := table.hosts.index(host)):
+            stored = load_void_signatures(self.hosts.data_dirs[host], table.game)
+            own = [each.chain_id for each in stored if self.hosts.numbers[each.signer] == host]
+            table.moves.on_voided(slot, own)
 
     def _add(self, table: Table) -> ObservedTable:
         chain_id, descriptor, equivocators = table.chain_id, table.descriptor, list[int]()
@@ -338,6 +371,7 @@ class ObservedTables:
         self.trace.count("moves_settling_rolls", bool(settled))
         self.trace.count("moves_carrying_rolls", bool(rethrown))
         successor = Successor(
+            chain_id=table.table.chain_id,
             blocks=kept,
             validators=origin.membership.validator_slots,
             founders=table.founders,
@@ -498,6 +532,7 @@ class NodeObserver:
             self._table.moves,
             self._runtime.replica.final.membership.validator_slots,
         )
+        self._tables.read_voided(self._host, self._table)
         moves.on_return(self._slot, validators, has_clicked=False)
         if frame[0] in {FrameType.VOTE, FrameType.PROPOSAL, FrameType.CERTIFICATE}:
             moves.on_vote(self._slot)

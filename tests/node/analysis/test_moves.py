@@ -11,6 +11,7 @@ from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.cli.main import run_command
+from node.group.signatures import Signatures
 from node.group.table_place import TablePlace
 from tests.node.analysis.recordings import LogCommand
 
@@ -58,7 +59,8 @@ def test_node_that_stands_still_for_a_move_is_neither_asleep_nor_cut_off(
                 await trio.sleep(8)
                 place = run.computers[1].place
                 assert isinstance(place, TablePlace)
-                place._move.has_left = has_left
+                identity = place.group.identity
+                place._signatures.value = Signatures(identity=identity, is_bound=has_left)
                 place.step()
 
     with deterministic_environment(1):

@@ -11,6 +11,7 @@ from node.group.branches import Branch, Meeting, may_go_back
 from node.group.downloads import Downloads
 from node.group.move import Move
 from node.group.presence import Chunk, Computer, Fetch, Presence
+from node.group.signatures import Signatures
 from node.proofs.checkpoint import CheckpointProof, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.genesis import MemberKeys, Origin, build_descriptor
@@ -148,7 +149,7 @@ def test_offer_warns_of_a_house_at_a_table_in_between(missed: tuple[Origin, ...]
 def test_founder_adopts_no_checkpoint_that_takes_its_chips(stolen: int) -> None:
     table = ResultTable(2)
     signed, replica = table.signed_table, table.replicas[0]
-    move = Move(signed, Downloads(), has_left=False)
+    move = Move(signed, Downloads(), lambda: Signatures(identity=b""))
     move.observe(replica, None)
     chunk = Chunk(Fetch(b"id", 0), certified(table, robbed(replica.final, stolen)))
     move.hear([Presence(Computer(signed.descriptor.members[1]), checkpoint=b"id", chunk=(chunk,))])

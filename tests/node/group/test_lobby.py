@@ -140,7 +140,7 @@ def test_only_the_host_publishes_a_draft_and_only_once_all_want_the_same_terms()
         ann.cluster.step(node)
     assert consent_of(ann).draft
     assert consent_of(bob).accept
-    assert (consent_of(bob).draft, bob.lobby.has_signed_move) == ((), False)
+    assert (consent_of(bob).draft, bool(bob.lobby.signed_move)) == ((), False)
 
 
 @pytest.mark.parametrize("is_approved", [False, True])

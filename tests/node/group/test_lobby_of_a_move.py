@@ -80,10 +80,10 @@ def test_only_the_signer_is_asked_again_for_another_draft(
     founders: list[Founder], checkpoints: Checkpoints
 ) -> None:
     host, friend, _ = founders
-    assert (host.step(), friend.step(), friend.lobby.has_signed_move) == (None, None, True)
+    assert (host.step(), friend.step(), bool(friend.lobby.signed_move)) == (None, None, True)
     for each in host, friend:
         each.checkpoint, each.report = checkpoints[1], checkpoints[1].id
-    assert (host.step(), friend.step(), friend.lobby.has_signed_move) == (None, None, False)
+    assert (host.step(), friend.step(), bool(friend.lobby.signed_move)) == (None, None, False)
     assert (host.shown.must_confirm, friend.shown.must_confirm) == (False, True)
     friend.press()
     friend.step()
@@ -108,7 +108,7 @@ def test_draft_from_another_state_than_the_reported_one_is_not_signed(
     host.checkpoint = checkpoints[1]
     host.step()
     friend.step()
-    assert (len(host.drafts), friend.lobby.has_signed_move) == (1, False)
+    assert (len(host.drafts), bool(friend.lobby.signed_move)) == (1, False)
 
 
 def test_computer_that_returns_after_the_draft_is_not_waited_for(founders: list[Founder]) -> None:
@@ -129,4 +129,4 @@ def test_computer_that_returns_before_the_draft_takes_another_click(
     host.step()
     friend.step()
     assert [len(draft.members) for draft in host.drafts] == [3]
-    assert (friend.lobby.has_signed_move, friend.shown.must_confirm) == (False, True)
+    assert (bool(friend.lobby.signed_move), friend.shown.must_confirm) == (False, True)

@@ -10,6 +10,7 @@ from node.game.session import Phase
 from node.group.downloads import Downloads
 from node.group.move import Move, may_lose_bets
 from node.group.presence import Computer, Presence
+from node.group.signatures import Signatures
 from node.proofs.checkpoint import Checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.membership import SetLocked
@@ -20,11 +21,13 @@ from tests.node.results.stalled_tables import ResultTable
 
 pytestmark = pytest.mark.simulation
 
+UNSIGNED = Signatures(identity=b"")
+
 
 def agree(table: ResultTable) -> tuple[Move, Move]:
     """Let hosts 0 and 1 exchange presences until each has the other's checkpoint."""
     downloads = Downloads(), Downloads()
-    first, second = moves = [Move(table.signed_table, each, has_left=False) for each in downloads]
+    first, second = moves = [Move(table.signed_table, each, lambda: UNSIGNED) for each in downloads]
     sent = [Presence(Computer(member)) for member in table.signed_table.descriptor.members[:2]]
     for host in (0, 1) * 3:
         move, heard = moves[host], sent[1 - host]

@@ -17,11 +17,14 @@ from node.game.state import GameState
 from node.group.auto_start import tap_digest
 from node.group.presence import Terms
 from node.group.roster import Entry
+from node.group.signature_store import SignatureStore
+from node.group.signatures import VoidSignature
 from node.group.unattended import Unattended
 from node.lifecycle.node import AtTable, Hosting, NodeOptions
 from node.network import backoff
 from node.replica.membership import EndGame, SetLocked, SetVote
 from node.results.report import ID_CHARS
+from node.results.stored_games import delete_files
 from node.results.summary import Match, Status
 from node.storage.keystore import Keys
 from node.storage.table_file import load_table
@@ -632,6 +635,30 @@ async def test_founder_that_signs_and_crashes_finds_the_successor(
         await accept(founder)
         await together(*players, after=old.chain)
         await host.control.submit((Sit(0),))
+
+
+async def test_founder_cannot_void_a_table_at_which_it_has_voted(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = await without_carla(group)
+        table, liar = table_of(ben).runtime.table, table_of(ben).place._signatures
+        liar.value = replace(liar.value, void=(VoidSignature(liar.value.identity, table.chain_id),))
+        resume(carla)
+        old = await carla.view()
+        heard = table_of(carla).place._signatures
+        await until(lambda: heard.value.is_void(table.descriptor))
+        await accept(carla)
+        await together(anna, ben, carla, after=old.chain)
+
+
+async def test_invite_does_not_lead_a_signer_to_a_table_that_it_has_voided(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        anna, _, carla = await without_carla(group)
+        table, identity = table_of(anna).runtime.table, carla.keys.identity.public_key
+        signatures = SignatureStore(carla.data_dir, table, identity)
+        signatures.set(replace(signatures.value, void=(VoidSignature(identity, table.chain_id),)))
+        delete_files(carla.data_dir, table.descriptor.continues)
+        carla.join(await anna.link())
+        assert "a table that you left" in await carla.error()
 
 
 async def become_server(player: Player, group_id: bytes) -> None:

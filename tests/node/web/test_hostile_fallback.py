@@ -357,7 +357,8 @@ def test_page_claims_no_pause_at_a_suspended_host_and_leaves_once_a_fallback_pla
     service = fetch(f"{hostile.guest_url}api/v1/service")[1]
     hostile.forge = lambda state: state.update(service="playing")
     hostile.service = service | {"status": "waiting"}
-    with patch.multiple(table.place._move, may_go_back=lambda *_: False, has_left=True):
+    move, stored = table.place._move, table.place._signatures.value
+    with patch.multiple(move, go_back=lambda *_: stored, _signatures=stored.leave):
         expect(phone.locator("#headline")).to_have_text("No contact with the table.")
         wait_until(lambda: hostile.count("GET") > 1)
         assert not hostile.count("hello")

@@ -437,7 +437,9 @@ async def test_seat_and_its_socket_outlast_every_moment_of_a_move(host: GuestHos
     old, key = host.table, GUS.identity.public_key
     async with outside_socket(host, f"{pass_of(GUS)}&key={key.hex()}") as socket:
         slot = (await socket.next_view())["me"]
-        vars(old.place._move).update(has_left=True, may_go_back=lambda *_: False)
+        signatures = old.place._signatures
+        signatures.set(signatures.value.leave())
+        vars(old.place._move).update(go_back=lambda *_: signatures.value)
         await until(lambda: old.view().next_game.is_possible)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(Control(host.node).call, NextGame())
