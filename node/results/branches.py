@@ -144,6 +144,8 @@ class Game:
 
     def _backers(self, held: HeldResult, rival: HeldResult) -> set[bytes]:
         """Return the validators that went the way of `held` when it parted from `rival`."""
+        if _is_unplayed(held):  # Its founders may have voided their signatures (PROTOCOL 15.6).
+            return set()
         if (fork := self._fork(held, rival)) is None:
             return set(held.summary.founders)
         voters, lineage = set(fork.summary.validators), _lineage(held)
@@ -239,6 +241,11 @@ def _by_game(results: Sequence[HeldResult]) -> defaultdict[bytes, list[HeldResul
 
 def _has_whole_game(held: HeldResult) -> bool:
     return held.summary.rules_version >= WHOLE_GAME_VERSION
+
+
+def _is_unplayed(held: HeldResult) -> bool:
+    """Return True for the start of a table that continues a game. A move counts as one block."""
+    return any(held.summary.height == height + 1 for _, height in held.result.origins[-1:])
 
 
 def _nets(held: HeldResult) -> dict[bytes, int]:

@@ -81,6 +81,15 @@ def test_table_that_was_opened_last_counts_alone(store: ResultStore, tmp_path: P
     assert {*report_of(store).other_tables} == {key_of("BA").hex(), key_of("AB").hex()}
 
 
+@pytest.mark.parametrize(("blocks", "state"), [(1, "replaced"), (2, "waiting")])
+def test_signatures_give_a_table_no_claim_until_it_has_a_block(
+    store: ResultStore, blocks: int, state: str
+) -> None:
+    attend(store, FOUR, AB)
+    receive(store, table("BAC", FOUR, blocks=blocks))
+    assert states(store) == {"AB": "played", "BAC": state}
+
+
 def test_table_that_was_left_needs_no_shares_and_is_not_the_latest(tmp_path: Path) -> None:
     data_dir = DataDir(tmp_path)
     store, discarded = ResultStore(data_dir.results, key_of("A")), table("A", FOUR, blocks=99)
