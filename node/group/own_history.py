@@ -13,9 +13,10 @@ from node.group.open_group import OpenGroup
 from node.group.signature_store import SignatureStore
 from node.group.stored_tables import has_run, may_have_run
 from node.proofs.checkpoint import Checkpoint
-from node.replica.genesis import Descriptor
+from node.replica.genesis import Descriptor, chain_id_of
 from node.replica.loss_limit import LossLimit
 from node.results.evidence import ResultEvidence
+from node.results.result_store import ResultStore
 from node.results.standings import Decision, HeldResult, Source
 from node.results.summary import Status
 from node.runtime.runtime import ProtocolRuntime
@@ -52,12 +53,9 @@ class OwnHistory:
         return own is not None and may_go_back(own.summary.validators, self._group.identity)
 
     def is_void(self, table: Table) -> bool:
-        """Return True if a table can never play, because it needs a void signature (PROTOCOL 15.6).
-
-        A final block proves that all needed founders have voted there, whatever they say now.
-        """
-        result, signatures = self._results.verified(table.chain_id), self._signatures.value
-        if result is not None and result.summary.height > table.descriptor.start_height:
+        """Return True if a table needs a void signature, and so can never play (PROTOCOL 15.6)."""
+        signatures = self._signatures.value
+        if has_final_block(self._results, table.descriptor):
             return False
         if signatures.is_void(table.descriptor):
             return True
@@ -140,3 +138,12 @@ class OwnHistory:
             branch = Branch(chain_id=summary.chain_id, descriptor=descriptor, dealers=dealers)
             self._missed = held, branch
         return self._missed if summary.player(self._group.identity) else None
+
+
+def has_final_block(results: ResultStore, descriptor: Descriptor) -> bool:
+    """Return True if a verified result has a block of this table.
+
+    That proves that all needed founders have voted there, whatever they say now.
+    """
+    result = results.verified(chain_id_of(descriptor))
+    return result is not None and result.summary.height > descriptor.start_height

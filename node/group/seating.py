@@ -32,12 +32,13 @@ from node.group.lobby import (
 )
 from node.group.notices import Notices
 from node.group.open_group import LocalPlayer, OpenGroup, Place
+from node.group.own_history import has_final_block
 from node.group.peers import Peer
 from node.group.presence import Computer, Presence, Room, SignedRequest, Terms, presence_frame
 from node.group.request_queue import DeskRequest, Standing
 from node.group.roster import Entry
 from node.group.signature_store import load_void_signatures
-from node.group.signatures import VoidSignature
+from node.group.signatures import Signatures
 from node.network import mdns
 from node.network.adapter import hosting_warning
 from node.network.address_book import AddressEntry, load_address_book
@@ -570,18 +571,20 @@ class Joiner(Place):
             if last is not None and last.table is not None:
                 self._adopt_relays(last.table)
                 self._return_to(last.table)
-            elif is_over or self._has_left(chain_id, game=game_id[1]):
+            elif is_over or self._is_closed_to_me(signed.descriptor):
                 raise OperatorError(Text("link_to_left_table"))
             elif self._shown_terms and not has_rules(signed.descriptor, self._shown_terms):
                 raise OperatorError(Text("started_with_other_rules"))
             else:
                 await super()._take_seat(presence, members)
 
-    def _has_left(self, chain_id: bytes, game: bytes) -> bool:
-        """Return True if this node has left a table, or has voided its signature of it."""
-        data_dir, own = self.group.player.data_dir, VoidSignature(self.group.identity, chain_id)
-        is_superseded = data_dir.table_dir(chain_id).superseded.exists()
-        return is_superseded or own in load_void_signatures(data_dir, game)
+    def _is_closed_to_me(self, descriptor: Descriptor) -> bool:
+        """Return True if this node has left a table, or knows that it is void (PROTOCOL 15.6)."""
+        group, chain_id = self.group, chain_id_of(descriptor)
+        void = load_void_signatures(group.player.data_dir, descriptor.continues or chain_id)
+        is_void = Signatures(identity=group.identity, void=void).is_void(descriptor)
+        is_superseded = group.player.data_dir.table_dir(chain_id).superseded.exists()
+        return is_superseded or (is_void and not has_final_block(group.results, descriptor))
 
     def _unfinished_table(self) -> Table | None:
         games = list_games(self.group.player.data_dir, self.group.results)

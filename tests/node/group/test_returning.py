@@ -650,12 +650,13 @@ async def test_founder_cannot_void_a_table_at_which_it_has_voted(tmp_path: Path)
         await together(anna, ben, carla, after=old.chain)
 
 
-async def test_invite_does_not_lead_a_signer_to_a_table_that_it_has_voided(tmp_path: Path) -> None:
+async def test_invite_does_not_lead_to_a_table_that_is_known_to_be_void(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
-        anna, _, carla = await without_carla(group)
-        table, identity = table_of(anna).runtime.table, carla.keys.identity.public_key
-        signatures = SignatureStore(carla.data_dir, table, identity)
-        signatures.set(replace(signatures.value, void=(VoidSignature(identity, table.chain_id),)))
+        anna, ben, carla = await without_carla(group)
+        table = table_of(anna).runtime.table
+        signatures = SignatureStore(carla.data_dir, table, carla.keys.identity.public_key)
+        told = VoidSignature(ben.keys.identity.public_key, table.chain_id)
+        signatures.set(replace(signatures.value, void=(told,)))
         delete_files(carla.data_dir, table.descriptor.continues)
         carla.join(await anna.link())
         assert "a table that you left" in await carla.error()
