@@ -16,6 +16,7 @@ from consensus.protocol.validators import faults_tolerated, quorum
 from node.group.downloads import Downloads, chunk_for
 from node.group.presence import Chunk, Presence
 from node.group.signatures import Signatures
+from node.proofs.certified_state import FalseStateError
 from node.proofs.checkpoint import Checkpoint, CheckpointProof, own_checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.carry import needs_every_share
@@ -34,6 +35,7 @@ class Move:
     Attributes:
         is_leaving: All founders have clicked. The node has stopped voting, but can still go back.
         checkpoint: The newest checkpoint that this node knows, once it has needed one.
+        forger: The name of the last founder whose certified checkpoint was false, or "".
     """
 
     def __init__(
@@ -42,6 +44,7 @@ class Move:
         """Prepare to continue the game of `table`. `signatures` returns the stored ones."""
         self.is_leaving = False
         self.checkpoint: Checkpoint | None = None
+        self.forger = ""
         self._table, self._downloads, self._signatures = table, downloads, signatures
         self._observed: object = None
         self._revealed_height: int | None = None  # None if this node cannot tell.
@@ -84,13 +87,19 @@ class Move:
             if self.checkpoint is None or presence.checkpoint in {b"", self.checkpoint.id}:
                 continue
             if (data := self._downloads.fetch(presence, presence.checkpoint)) is not None:
-                # The lobby names whoever keeps reporting another.
-                with suppress(DecodeError, RefutedError):
-                    # At a table of its own, a cheater can certify a state of any cost.
-                    if decode_as(data, CheckpointProof).descriptor == self._table.descriptor:
-                        merged = self.checkpoint.merge(verify_checkpoint(data, verify))
-                        if self._limit is None or self._limit.allows(merged.settled):
-                            self._adopt(merged)
+                try:
+                    self._merge(self.checkpoint, data)
+                except FalseStateError:
+                    self.forger = presence.sender.member.nickname
+                except (DecodeError, RefutedError):
+                    pass  # The lobby names whoever keeps reporting another checkpoint.
+
+    def _merge(self, own: Checkpoint, data: bytes) -> None:
+        # At a table of its own, a cheater can certify a state of any cost.
+        if decode_as(data, CheckpointProof).descriptor == self._table.descriptor:
+            merged = own.merge(verify_checkpoint(data, verify))
+            if self._limit is None or self._limit.allows(merged.settled):
+                self._adopt(merged)
 
     def go_back(self, membership: Membership, others: Iterable[Presence]) -> Signatures:
         """Return the node's signatures, without those that a failed move lets it take back.

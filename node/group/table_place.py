@@ -600,6 +600,9 @@ class TablePlace(Place):
             move.observe(replica, self.group.results.verified(self._chain_id))
             present = self._present().items() if self._is_moving else ()
             move.hear(presence for key, presence in present if key in lobby.founders)
+        if move.forger:
+            text = Text("warning_false_checkpoint", {"name": move.forger})
+            self.group.notices.warn_about("false checkpoint", text)
         if move.is_roll_held and not was_held:
             log.warning("roll held height=%d", replica.final.height)
         may_continue = self._terms_to_play_on(is_roll_held=move.is_roll_held).continues

@@ -155,3 +155,18 @@ def test_founder_adopts_no_checkpoint_that_takes_its_chips(stolen: int) -> None:
     move.hear([Presence(Computer(signed.descriptor.members[1]), checkpoint=b"id", chunk=(chunk,))])
     assert move.checkpoint is not None
     assert (move.checkpoint.state.height == 99) == (not stolen)
+    assert not move.forger
+
+
+def test_founder_names_the_sender_of_a_false_checkpoint_and_keeps_its_own() -> None:
+    table = ResultTable(2)
+    signed, replica = table.signed_table, table.replicas[0]
+    move = Move(signed, Downloads(), lambda: Signatures(identity=b""))
+    move.observe(replica, None)
+    her, other = replica.final.membership.members
+    planted = replace(her, first_keys=(replace(her.keys, dealing_key=KEYS["X"]),))
+    chunk = Chunk(Fetch(b"id", 0), certified(table, with_members(replica.final, planted, other)))
+    sender = signed.descriptor.members[1]
+    move.hear([Presence(Computer(sender), checkpoint=b"id", chunk=(chunk,))])
+    assert move.checkpoint is not None
+    assert (move.checkpoint.state.height, move.forger) == (0, sender.nickname)
