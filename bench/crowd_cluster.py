@@ -22,6 +22,7 @@ from bench.crowd_rolls import RULES, Rounds
 from bench.targets import Target
 from netsim.tiers.node.browser import Json
 from node.control import requests as control
+from node.game.params import MINUTES_MAX
 from node.group.cluster import CLUSTER_SECRET_FILE
 from node.replica.membership import EndGame
 from node.storage.config import DataDir
@@ -130,7 +131,8 @@ class Hall(Rounds):
         for machine in self._machines if others else ():
             (machine.data_dir.root / CLUSTER_SECRET_FILE).write_text(secret)
         limit = ("--seats-per-address", "0") if self._options.one_address else ()
-        await host.serve("host", *(f"--rule={rule}" for rule in RULES), *limit)
+        rules = *RULES, f"minutes={MINUTES_MAX}"
+        await host.serve("host", *(f"--rule={rule}" for rule in rules), *limit)
         code = await host.read_code()
         for machine in others:
             await machine.serve("join", await host.read_invite(), *limit)

@@ -2,13 +2,14 @@
 
 Run `python -m bench.server`. New phones from one address play each match of one hand, and then
 leave. The benchmark skips the countdowns, the time to bet and the proxy. It compares the last
-quarter of the matches with the second, because the standings fill up during the first.
+quarter of the matches with the second, because caches fill up during the first.
 """
 
 import argparse
 import json
 import statistics
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -26,7 +27,7 @@ from tests.harness.unattended import (
     visit,
 )
 
-GROWTH_MAX = {"seat_seconds": 1.3, "memory_mib": 1.05, "open_files": 1.1}
+GROWTH_MAX = {"seat_seconds": 1.3, "memory_mib": 1.05, "open_files": 1.1, "disk_mib": 1.3}
 """How many times as much the last quarter may take as the second."""
 MATCH_SECONDS_MAX = 120
 WAITS = NO_COUNTDOWN | {"table_place.ALONE_SECONDS": 0}
@@ -41,9 +42,19 @@ class Sample(NamedTuple):
     seat_seconds: float
     memory_mib: float
     open_files: int
+    disk_mib: float
 
 
-async def play(server: UnattendedServer, matches: int, phones: int) -> list[Sample]:
+def disk_mib(root: Path) -> float:
+    """Return the size of the games' files in a data directory. The log files have a limit."""
+    size = 0
+    for path in (*root.glob("tables/**/*"), *root.glob("results/*")):
+        with suppress(FileNotFoundError):  # It was a temporary file.
+            size += path.stat().st_size
+    return size / (1 << 20)
+
+
+async def play(server: UnattendedServer, root: Path, matches: int, phones: int) -> list[Sample]:
     """Play the matches, and return a sample for each."""
     process, samples = psutil.Process(server.process.pid), []
     for match in range(matches):
@@ -51,7 +62,7 @@ async def play(server: UnattendedServer, matches: int, phones: int) -> list[Samp
         with trio.fail_after(MATCH_SECONDS_MAX):
             seconds = await visit([Guest(n, server.code, "127.0.0.1") for n in numbers])
         memory_mib = process.memory_info().rss / (1 << 20)
-        samples.append(Sample(seconds, memory_mib, len(process.open_files())))
+        samples.append(Sample(seconds, memory_mib, len(process.open_files()), disk_mib(root)))
     return samples
 
 
@@ -65,15 +76,14 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as directory:
         root = Path(directory) / "server"
         with unattended_server(root, *SHORT_MATCH, waits_ms=WAITS) as server:
-            samples = trio.run(play, server, arguments.matches, arguments.phones)
-        disk_bytes = sum(path.stat().st_size for path in root.rglob("*") if path.is_file())
+            samples = trio.run(play, server, root, arguments.matches, arguments.phones)
     size = len(samples) // 4
     quarters = [samples[index * size : (index + 1) * size] for index in range(4)]
     medians = {
         name: [round(statistics.median(getattr(s, name) for s in each), 3) for each in quarters]
         for name in Sample._fields
     }
-    print(json.dumps(medians | {"disk_kib_per_match": disk_bytes // 1024 // len(samples)}))
+    print(json.dumps(medians))
     exit_if_missed(
         *(
             Target(f"the growth of {name}", medians[name][3] / medians[name][1], maximum)

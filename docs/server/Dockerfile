@@ -15,3 +15,4 @@ VOLUME /var/lib/bitcraps
 EXPOSE 7777
 HEALTHCHECK --start-period=60s CMD ["python", "-I", "-c", "import http.client as h; c = h.HTTPConnection('127.0.0.1', 9777); c.request('GET', '/health'); r = c.getresponse(); print(r.read().decode()); raise SystemExit(r.status != 200)"]
 ENTRYPOINT ["bitcraps", "host", "--unattended", "--metrics", "9777"]
+CMD ["--preset", "match"]

@@ -7,6 +7,7 @@ from node.errors import OperatorError
 from node.game.params import JoinRule, decode_params
 from node.group.presence import Terms
 from node.group.seating import NewTable
+from node.group.unattended import has_end
 from node.lifecycle.node import Node
 from node.network.invite import Invite
 from node.replica.genesis import NONCE_BYTES
@@ -17,6 +18,7 @@ from node.results.stored_games import StoredGame, find_group, latest_game, previ
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import describe_params
 from node.storage.config import Config
+from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of
 from node.terminal.console import tell
 
@@ -106,7 +108,7 @@ def plan_table(
     )  # fmt: skip
 
 
-def unattended_terms(name: str, arguments: TableArguments, *, keeps_stacks: bool | None) -> Terms:
+def unattended_terms(name: str, arguments: TableArguments) -> Terms:
     """Return the terms of an unattended server's games, which inherit nothing from earlier ones.
 
     The arguments are those of `plan_table`. Raises `OperatorError` if a setting is invalid.
@@ -117,20 +119,30 @@ def unattended_terms(name: str, arguments: TableArguments, *, keeps_stacks: bool
         raise OperatorError(
             "an unattended server seats everybody who has its link: leave out --rule join_rule"
         )
+    if not has_end(decoded):
+        raise OperatorError(
+            "an unattended server needs games that end, because only a new game frees the seats: "
+            "add --rule minutes=30, or use --preset match"
+        )
     arguments.check_sound(lambda text: tell(str(text)))
-    return Terms(name, params, int(not decoded.hands if keeps_stacks is None else keeps_stacks))
+    return Terms(name, params)
 
 
-def host_unattended(
-    node: Node, *, config: Config, games: Sequence[StoredGame], group: bytes, is_new: bool
-) -> None:
+def server_group(keys: Keys) -> bytes:
+    """Return the id of an unattended server's own group.
+
+    It is not random, so that the link survives a restart before the first game.
+    """
+    return digest("server-group", keys.identity.public_key)[:NONCE_BYTES]
+
+
+def host_unattended(node: Node, *, config: Config, last: StoredGame | None, is_new: bool) -> None:
     """Make an unattended server resume its last table, or open a lobby for the next one.
 
     Args:
         node: The running node, which has no lobby or table yet.
         config: Its settings.
-        games: Its stored games.
-        group: The id of the group that the operator has chosen, or b"" for the server's own.
+        last: The last game of the group that it serves, or None before the first of its own group.
         is_new: Open a lobby even if the last game is unfinished.
 
     Raises:
@@ -139,33 +151,23 @@ def host_unattended(
     assert node.options.unattended is not None
     terms = node.options.unattended.terms
     assert terms is not None, "the host of a table has its terms"
-    identity = node.create_keys(config).identity.public_key
-    # The id is not random, so that the link survives a restart before the first game.
-    group = group or digest("server-group", identity)[:NONCE_BYTES]
-    last = _last_game(games, group)
     if not is_new and (table := _table_to_resume(node, last)):
         node.resume(config, table)
         return
     plan = NewTable(
-        name=terms.name, params=terms.params, keeps_stacks=bool(terms.keeps_stacks), is_table=True,
-        group=group, previous=last.chain_id if last else b"",
+        name=terms.name, params=terms.params, is_table=True,
+        group=last.group if last else server_group(node.create_keys(config)),
+        previous=last.chain_id if last else b"",
     )  # fmt: skip
     node.host(config, plan)
 
 
-def join_unattended(
-    node: Node, *, config: Config, games: Sequence[StoredGame], invite: Invite
-) -> None:
-    """Make a further node of a cluster resume its last table, or else follow the invite."""
-    if table := _table_to_resume(node, _last_game(games, invite.group)):
+def join_unattended(node: Node, *, config: Config, last: StoredGame | None, invite: Invite) -> None:
+    """Make a further node of a cluster resume the table of `last`, or else follow the invite."""
+    if table := _table_to_resume(node, last):
         node.resume(config, table)
     else:
         node.join(config, invite)
-
-
-def _last_game(games: Sequence[StoredGame], group: bytes) -> StoredGame | None:
-    own = [game for game in games if game.group == group]
-    return next((game for game in own if game.is_current), None) or latest_game(own)
 
 
 def _table_to_resume(node: Node, game: StoredGame | None) -> Table | None:

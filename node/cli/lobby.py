@@ -18,6 +18,7 @@ from node.app.hosting import (
     host_unattended,
     join_unattended,
     plan_table,
+    server_group,
     unattended_terms,
 )
 from node.app.run import RunOptions, run_node
@@ -49,7 +50,14 @@ from node.network.invite import Invite, OtherRulesError
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
 from node.results.result_store import ResultStore
-from node.results.stored_games import StoredGame, find_group, hides_address
+from node.results.served_games import make_room
+from node.results.stored_games import (
+    StoredGame,
+    current_game,
+    find_group,
+    hides_address,
+    latest_game,
+)
 from node.settings.new_table import default_table_name
 from node.settings.table_arguments import TableArguments
 from node.storage.config import Config, DataDir
@@ -89,8 +97,13 @@ def _unattended_options(command: Callable[..., object]) -> Callable[..., object]
         click.option(
             "--keep-games", type=WholeNumber(min=1), default=GAMES_KEPT, show_default=True,
             metavar="N",
-            help="With --unattended: count the latest N games in the standings, and archive the "
-            "others.",
+            help="With --unattended: keep the files of the server's last N games, and delete the "
+            "older ones.",
+        ),
+        click.option(
+            "--guest-port", type=WholeNumber(1, 65_535), metavar="PORT",
+            help="With --unattended: the port for phones and the proxy. Default: that of the last "
+            "start, or at first 7777.",
         ),
         click.option(
             "--unattended", is_flag=True,
@@ -134,6 +147,7 @@ def host(
     qr: bool,
     unattended: bool,
     keep_games: int,
+    guest_port: int | None,
     cluster_secret: Path | None,
     table_args: TableArguments,
     nickname: str | None,
@@ -156,24 +170,28 @@ def host(
     Run `bitcraps rules` for the limits, timers and house rules that --rule can change.
     """
     _check_unattended(is_unattended=unattended)
+    if unattended and keep_stacks:
+        raise click.UsageError("--unattended starts each game afresh: leave out --keep-stacks")
     with input_validation():
         if name is not None and (problem := validate_name("table name", normalize_name(name))):
             raise OperatorError(problem)
         ask = ask_nickname if options.is_interactive and not unattended else None
         config, keys = _load_player(data_dir, nickname, listen, public, ask=ask)
-    results, games = _read_games(data_dir, keys)
     title = normalize_name(name or default_table_name(config.nickname))
     if unattended:
         with input_validation():
-            last = find_group(games, group) if group else None
-            chosen = last.group if last else b""
-            title = last.name if last and name is None else title
-            terms = unattended_terms(title, table_args, keeps_stacks=keep_stacks)
+            terms = unattended_terms(title, table_args)
             secret = _cluster_secret(data_dir, cluster_secret, options)
-        settings = Unattended(terms=terms, games_kept=keep_games, cluster_secret=secret)
-        serve = partial(host_unattended, config=config, games=games, group=chosen, is_new=new_game)
+        last = _last_served(data_dir, keys, group or (keys and server_group(keys)) or b"")
+        if last and group and name is None:
+            terms = replace(terms, name=last.name)
+        settings = Unattended(
+            terms=terms, games_kept=keep_games, guest_port=guest_port or 0, cluster_secret=secret
+        )
+        serve = partial(host_unattended, config=config, last=last, is_new=new_game)
         _run(data_dir, keys, _unattended(options, settings), serve)
         return
+    results, games = _read_games(data_dir, keys)
     with input_validation():
         last = game_to_follow(games, results, None if new_game and name is None else title, group)
         plan = plan_table(
@@ -200,7 +218,7 @@ def host(
 
 def _check_unattended(*, is_unattended: bool) -> None:
     """Raise `click.UsageError` if an option needs `--unattended`, or contradicts it."""
-    if not is_unattended and (given := given_options("keep_games", "cluster_secret")):
+    if not is_unattended and (given := given_options("keep_games", "guest_port", "cluster_secret")):
         raise click.UsageError(f"--{min(given).replace('_', '-')} needs --unattended")
     if is_unattended and (given := given_options("seats", "bot", "admit_all", "no_vote", "qr")):
         option = min(given).replace("_", "-")
@@ -253,6 +271,24 @@ def _read_games(data_dir: DataDir, keys: Keys | None) -> tuple[ResultStore, list
     return results, games
 
 
+def _last_served(data_dir: DataDir, keys: Keys | None, group: bytes | str) -> StoredGame | None:
+    """Return the last game of a server's group, after making room if the disk is full.
+
+    `group` is the group's id, or the start of it that the operator has typed, which must match.
+    All results are loaded only if the current table is not the answer, because those of old halls
+    would take much memory.
+    """
+    make_room(data_dir)
+    prefix = group.hex() if isinstance(group, bytes) else group.lower()
+    if (current := current_game(data_dir)) and current.group.hex().startswith(prefix):
+        return current
+    _, games = _read_games(data_dir, keys)
+    if isinstance(group, bytes):
+        return latest_game(game for game in games if game.group == group)
+    with input_validation():
+        return find_group(games, group)
+
+
 def _run(
     data_dir: DataDir, keys: Keys | None, options: RunOptions, begin: Callable[[Node], None]
 ) -> None:
@@ -276,6 +312,7 @@ def join(
     new_game: bool,
     unattended: bool,
     keep_games: int,
+    guest_port: int | None,
     cluster_secret: Path | None,
     nickname: str | None,
     listen: str | None,
@@ -304,7 +341,6 @@ def join(
     ask = _node_nickname if unattended else ask_nickname if options.is_interactive else None
     with input_validation():
         config, keys = _load_player(data_dir, nickname, listen, public, ask=ask)
-    _, games = _read_games(data_dir, keys)
     if unattended:
         with input_validation():
             if not (secret := _cluster_secret(data_dir, cluster_secret, options)):
@@ -315,10 +351,14 @@ def join(
             if not invite:
                 raise OperatorError("give the invite that the server's log shows at its start")
             first = read_invite(invite, ())
-        settings = Unattended(games_kept=keep_games, cluster_secret=secret)
-        serve = partial(join_unattended, config=config, games=games, invite=first)
+        last = _last_served(data_dir, keys, first.group)
+        settings = Unattended(
+            games_kept=keep_games, guest_port=guest_port or 0, cluster_secret=secret
+        )
+        serve = partial(join_unattended, config=config, last=last, invite=first)
         _run(data_dir, keys, _unattended(options, settings), serve)
         return
+    _, games = _read_games(data_dir, keys)
     with input_validation():
         current = next((game.unfinished_table for game in games if game.is_current), None)
         try:

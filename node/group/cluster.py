@@ -23,13 +23,16 @@ from node.group.presence import (
     Terms,
 )
 from node.group.roster import Roster
-from node.storage.files import make_directory, read_record, write_atomic
+from node.replica.genesis import MEMBERS_MAX
+from node.storage.files import read_record, write_atomic
 from node.text_input import read_text
 
 CLUSTER_SECRET_FILE = "cluster-secret"  # noqa: S105  (it is a file name)
 """Where the operator puts the secret in the data directory, unless an option names a file."""
 SECRET_CHARS_MIN = 32
 """A validator that is not enrolled sees proofs, and could use them to guess a shorter secret."""
+NODES_MAX = 4 * MEMBERS_MAX
+"""The most nodes whose last game is stored. It leaves room for machines that have been retired."""
 _FILE_BYTES_MAX = 1 << 20
 _TAG = "cluster"
 
@@ -38,6 +41,7 @@ C = TypeVar("C", bound=Choice)
 
 class _Stored(Record, frozen=True):
     decisions: tuple[Decision, ...] = ()
+    last_games: tuple[tuple[bytes, bytes], ...] = ()
 
 
 def read_secret(path: Path) -> bytes:
@@ -58,6 +62,9 @@ class Cluster:
     Attributes:
         key: Known only to the nodes that have the same secret, group and public address.
         decisions: The latest decision on each subject, oldest first.
+        last_games: For each other node, the id of the last game at which it was with this one. A
+            node that was down may still be there, and invite this one back after it has deleted
+            the record of its votes.
     """
 
     def __init__(self, secret: bytes, group: bytes, url: str, path: Path) -> None:
@@ -72,6 +79,7 @@ class Cluster:
                 "nodes send it again"
             ) from None
         self.decisions = () if stored is None else stored.decisions
+        self.last_games = dict(() if stored is None else stored.last_games)
 
     def proof(self, identity: bytes) -> bytes:
         """Return what enrolls the node with this identity key, and no other."""
@@ -123,10 +131,19 @@ class Cluster:
         merged = (*lasting, *others[len(lasting) - DECISIONS_MAX :])
         if merged == self.decisions:
             return False
-        make_directory(self._path.parent)
-        write_atomic(self._path, _TAG, encode(_Stored(merged)), replace=True)
-        self.decisions = merged
+        self._store(merged, self.last_games)
         return True
+
+    def note_present(self, nodes: Iterable[bytes], game: bytes) -> None:
+        """Store that the nodes with these identity keys are at a game. Raises `OperatorError`."""
+        if arrived := {node: game for node in nodes if self.last_games.get(node) != game}:
+            others = {node: old for node, old in self.last_games.items() if node not in arrived}
+            self._store(self.decisions, dict([*(others | arrived).items()][-NODES_MAX:]))
+
+    def _store(self, decisions: tuple[Decision, ...], last_games: dict[bytes, bytes]) -> None:
+        stored = _Stored(decisions, tuple(last_games.items()))
+        write_atomic(self._path, _TAG, encode(stored), replace=True)
+        self.decisions, self.last_games = decisions, last_games
 
     def changes(self, old: Roster, new: Roster) -> Iterator[Choice]:
         """Yield what the other nodes must learn when this node replaces its roster."""

@@ -181,7 +181,8 @@ class Desk:
 
     Attributes:
         approves: Whose requests are approved without asking the player.
-        is_unattended: The desk refuses every request about which it would have to ask.
+        is_unattended: The desk refuses every request about which it would have to ask, and every
+            phone that lacks the current code, even if it knows that phone.
         addresses: The addresses of the phones that this node has let in. The caller stores them
             before it forwards or approves a request.
         declines_hall: True if the player does not want this lobby or table to become a hall.
@@ -225,7 +226,8 @@ class Desk:
                 invited without a code.
             revoked: The devices that have lost their seat at any table.
         """
-        self._last_phones, self._revoked = frozenset(last_phones), frozenset(revoked)
+        self._last_phones = frozenset(() if self.is_unattended else last_phones)
+        self._revoked = frozenset(revoked)
         self._invited = {(identity, 1) for identity in self._last_phones}
 
     def clear(self, roster: Roster, guests: Iterable[bytes] = (), now_ms: int = 0) -> None:
@@ -311,7 +313,7 @@ class Desk:
         if venue is not None and venue.membership.slot_of(key_id(identity)) is not None:
             return self.is_seated(venue.membership, identity) and not roster.is_removed(identity)
         is_welcome = (identity, 1) in self._invited or roster.has_phone(identity)
-        return is_welcome and not self.keeps_out(roster, identity)
+        return is_welcome and not (self.is_unattended or self.keeps_out(roster, identity))
 
     def _invites_phone(self, codes: Codes, identity: bytes, secret: bytes) -> bool:
         """Return True if a phone has a current code, or needs none.
@@ -331,7 +333,7 @@ class Desk:
 
     def retire_code(self, venue: Venue) -> None:
         """Note that a code is being replaced. Only those with a place in a lobby stay invited."""
-        if venue.seats:
+        if venue.seats and not self.is_unattended:
             staying = (request.applicant for request in self.requests(venue) if request.is_invited)
             self._invited.update((member.identity, member.guest) for member in staying)
         else:
@@ -826,7 +828,7 @@ class Desk:
             return False
         if self.is_unattended and not applicant.guest:
             return request.is_invited  # Only an enrolled node is invited, or forwards requests.
-        if roster.knows(Entry.of(applicant)):
+        if roster.knows(Entry.of(applicant)) and not self.is_unattended:
             return True
         if not applicant.guest or name_key(applicant.nickname) in roster.protected_names:
             return False

@@ -174,6 +174,7 @@ class OpenGroup:
         self.phones_may_start = load_app_settings(player.data_dir).phones_may_start
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
+        self._place_secret = b""  # The `phone_secret` at the start of `place`.
         self._woken = trio.Event()
         self.copy_warnings = CopyWarnings(self.peers, self.desk, notices)
         url = player.public_url or self.roster.public_url
@@ -224,15 +225,16 @@ class OpenGroup:
     def enter(self, place: "Place") -> None:
         """Make `place` the node's current one, and drop the join requests for the previous one.
 
-        An unattended server frees what the phones hold that have left since the last game.
+        An unattended server frees what the phones hold that have left since the last game. After a
+        reset of its link, it keeps no seats.
         """
         guests = {guest.identity for guest in self.place.phones()} if self.place else set[bytes]()
         is_resumed = self.place is None and place.has_table
         if self.player.unattended and not is_resumed:
             connected = self.connected_phones()
-            guests.intersection_update(connected)
+            guests.intersection_update(connected if self._place_secret == self.phone_secret else ())
             self.desk.addresses.release(connected)
-        self.place = place
+        self.place, self._place_secret = place, self.phone_secret
         self.desk.clear(self.roster, guests, monotonic_ms())
 
     @property
@@ -730,6 +732,8 @@ class Place(ABC):
     def _press(
         self, screen: Screen, terms: Terms, without: Sequence[bytes] = (), *, is_proposal: bool
     ) -> None:
+        if self.group.player.unattended is not None:  # It stores nothing about its visitors.
+            screen = replace(screen, phones=(), new=())
         nonce = os.urandom(NONCE_BYTES)
         self._lobby.press(screen, terms, nonce, without=without, is_proposal=is_proposal)
         self.group.wake()
@@ -783,11 +787,8 @@ class Place(ABC):
         return start.view
 
     def _click_for_owner(self, occasion: Occasion, terms: Terms) -> None:
-        """Start a table. Nobody has seen the screen, so only the occasion's phones are approved.
-
-        A server's visitors stay off the roster, which would outlast a reset of the link.
-        """
-        phones = () if occasion.is_automatic else tuple(occasion.phones)
+        """Start a table. Nobody has seen the screen, so only the occasion's phones are approved."""
+        phones = tuple(occasion.phones)
         self._press(replace(self._screen(), phones=phones, new=()), terms, is_proposal=True)
 
     # Steps.

@@ -40,6 +40,8 @@ class OwnHistory:
         """Return True if this node has been at any table of the game of `branch`."""
         own = (held for held in self._results.held(self._group.id) if held.source == Source.OWN)
         games = {held.summary.game for held in own}
+        if (cluster := self._group.cluster) is not None:
+            games.update(cluster.last_games.values())
         return branch.game in games or has_run(self._data_dir, branch.chain_id)
 
     def may_enter(self, branch: Branch) -> bool:

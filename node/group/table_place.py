@@ -695,7 +695,7 @@ class TablePlace(Place):
             for p in players
         }
         return replace(
-            situation, people=people_after(descriptor, players),
+            situation, people=() if self._unattended else people_after(descriptor, players),
             closing_stacks=self._stacks_at(click.consent.terms, self._chain_id) | stacks,
         )  # fmt: skip
 

@@ -6,10 +6,11 @@ rest. This module does no I/O and reads no clock. Times are monotonic, in millis
 
 import msgspec
 
+from node.game.params import GameParams
 from node.group.presence import Terms
 
-GAMES_KEPT = 50
-"""The default of `Unattended.games_kept`. Each roll adds up that many results again."""
+GAMES_KEPT = 3
+"""The default of `Unattended.games_kept`. That leaves time to investigate a game that has ended."""
 EMPTY_MS = 60_000
 """How long a game goes on without a connected player. That outlasts a restart or a tunnel."""
 IDLE_MS = 300_000
@@ -22,21 +23,31 @@ class Unattended(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         terms: The name and the rules of each game that it starts, or None if it has joined a
             cluster, whose host sets them.
-        games_kept: How many of the group's latest games are not moved to the archive.
+        games_kept: How many of its latest games it keeps on disk, including the current one.
+        guest_port: The port for phones, or 0 for that of the last start, which is 7777 at first.
         cluster_secret: Enrolls the operator's further nodes. It is empty for a single server.
     """
 
     terms: Terms | None = None
     games_kept: int = GAMES_KEPT
+    guest_port: int = 0
     cluster_secret: bytes = b""
+
+
+def has_end(params: GameParams) -> bool:
+    """Return True if a game ends by itself. Only a new game frees its seats and its disk space."""
+    return bool(params.hands or params.minutes)
 
 
 class Abandonment:
     """Tells when the players have left a running game."""
 
-    def __init__(self, betting_max_ms: int, now_ms: int) -> None:
-        """Start the timers. `betting_max_ms` is the longest time that players have to bet."""
-        self._idle_ms = IDLE_MS + betting_max_ms
+    def __init__(self, params: GameParams, now_ms: int) -> None:
+        """Start the timers.
+
+        Rolls do not prolong a game without an end, which a person may have started.
+        """
+        self._idle_ms, self._has_end = IDLE_MS + params.betting_max_ms, has_end(params)
         self._seen_ms = self._rolled_ms = now_ms
         self._rolls = 0
 
@@ -51,7 +62,7 @@ class Abandonment:
         """
         if has_player or is_held:
             self._seen_ms = now_ms
-        if rolls != self._rolls or is_held:
+        if (rolls != self._rolls and self._has_end) or is_held:
             self._rolls, self._rolled_ms = rolls, now_ms
 
     def is_abandoned(self, now_ms: int) -> bool:

@@ -4,10 +4,8 @@ A single server is treated as a cluster that has no other nodes.
 """
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
-
-from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from consensus.protocol.validators import quorum
@@ -75,31 +73,44 @@ class UnattendedTable:
         return sum(not peer.is_member and self._group.enrolls(status) for peer, status in heard)
 
     @property
-    def _founders_needed(self) -> int:
-        """How many of this table's computers must agree to the next game.
+    def _computers(self) -> set[bytes]:
+        """The identity keys of the computers that decide on the next game.
+
+        A table that continues a game also lists those without which the operator has gone on.
+        They count only once they vote again.
+        """
+        membership, table = self._membership, self._runtime.table
+        slots = {slot for slot in membership.computer_slots if not membership.is_removed(slot)}
+        if table.descriptor.continues:
+            founders = (membership.slot_of(key_id(m.identity)) for m in table.descriptor.members)
+            slots &= {*founders, *membership.validator_slots}
+        return {*map(membership.identity_of, slots)}
+
+    def _may_found(self, others: Iterable[bytes]) -> bool:
+        """Return True if this node and the `others` at its table are enough for the next game.
 
         Together with the nodes elsewhere, which will join that game, they must make a quorum.
         Both sides of a partition could count those nodes, so they must also be a majority.
         """
-        membership = self._membership
-        count = sum(not membership.is_removed(slot) for slot in membership.computer_slots)
-        return max(quorum(count) - self._nodes_elsewhere, count // 2 + 1)
+        computers = self._computers
+        needed = max(quorum(len(computers)) - self._nodes_elsewhere, len(computers) // 2 + 1)
+        return len(computers & {self._group.identity, *others}) >= needed
 
     @property
     def has_quorum(self) -> bool:
         """True if enough enrolled nodes are here to play this game, or to found the next."""
-        count, replica = 1 + len(self._present()), self._runtime.replica
+        present, replica = self._present(), self._runtime.replica
         if not self._membership.has_ended:
-            return self._stall.is_live and count >= replica.validators.q
+            return self._stall.is_live and 1 + len(present) >= replica.validators.q
         is_member = replica.player is not None and not self._membership.is_removed(replica.player)
-        return is_member and count >= self._founders_needed
+        return is_member and self._may_found(present)
 
     # The running game.
 
     async def run(self) -> None:
         """End the game once it is abandoned, and approve what the other nodes have approved."""
         runtime = self._runtime
-        abandonment = Abandonment(runtime.replica.setup.params.betting_max_ms, monotonic_ms())
+        abandonment = Abandonment(runtime.replica.setup.params, monotonic_ms())
         with suppress(NoTableError):
             while not self._membership.has_ended:
                 others = (status for peer in self._present().values() for status in peer.cluster)
@@ -168,6 +179,9 @@ class UnattendedTable:
         group.note_quorum(has_quorum=self.has_quorum and bool(present))
         members = (Entry.of(presence.sender.member) for presence in present.values())
         group.set_roster(group.roster.approve(e for e in members if not group.roster.knows(e)))
+        if group.cluster is not None:
+            table = self._runtime.table
+            group.cluster.note_present(present, table.descriptor.continues or table.chain_id)
         heard = group.peers.presences()
         offers = (o for o in self._other_tables.offers() if group.enrolls(heard[o.inviter]))
         if (offer := next(offers, None)) is not None:
@@ -175,7 +189,7 @@ class UnattendedTable:
         if self._must_give_up:
             if lobby.click is None and (screen := lobby.screen("")):
                 log.warning("game given up reason=the data directory was copied or has lost votes")
-                press(_without_phones(screen), terms, ())
+                press(screen, terms, ())
         elif self.is_due and (offer is not None or not self.has_quorum):
             self._due_ms = self._agreed = None
             lobby.cancel()
@@ -185,9 +199,10 @@ class UnattendedTable:
     @property
     def _must_give_up(self) -> bool:
         """True if this node cannot vote. It is the only validator, so that lasts."""
-        membership = self._membership
-        is_sole = membership.validator_slots == (self._runtime.replica.player,)
-        return is_sole and self._stall.lacks_quorum and not membership.has_ended
+        membership, replica, stall = self._membership, self._runtime.replica, self._stall
+        is_sole = membership.validator_slots == (replica.player,)
+        is_stuck = stall.lacks_quorum or (replica.has_lost_records and stall.is_stalled_for_long)
+        return is_sole and is_stuck and not membership.has_ended
 
     def _agree(self, lobby: Lobby, terms: Terms, press: Press, *, must_confirm: bool) -> None:
         present, screen = self._present(), lobby.screen("")
@@ -199,21 +214,16 @@ class UnattendedTable:
             if all(consent.terms != terms for consent in presence.consent)
         }
         has_timed_out = monotonic_ms() >= self._due_ms + CONSENT_TIMEOUT_MS
-        agreeing = 1 + len(present) - len(left_out)
-        if not (has_timed_out and agreeing >= self._founders_needed):
+        if not (has_timed_out and self._may_found(present.keys() - left_out)):
             left_out.clear()
         wanted = terms, frozenset(present.keys() - left_out)
+        drafted = (computer.identity for computer in screen.computers)
         if lobby.click is None:
-            press(_without_phones(screen), terms, sorted(left_out))
+            press(screen, terms, sorted(left_out))
             self._agreed = wanted
         elif wanted != self._agreed:
             lobby.cancel()  # The next step has a screen without the old click's computers.
             self._group.wake()
-        elif must_confirm and screen.shows_draft and len(screen.computers) >= self._founders_needed:
+        elif must_confirm and screen.shows_draft and self._may_found(drafted):
             # The node that drafts the table is linked to other nodes than this one is.
-            press(_without_phones(screen), terms, ())
-
-
-def _without_phones(screen: Screen) -> Screen:
-    """A server's visitors stay off the roster, which would outlast a reset of the link."""
-    return replace(screen, phones=(), new=())
+            press(screen, terms, ())

@@ -11,6 +11,7 @@ The life cycle has these stages:
 `Stopped` instead. The time from leaving `AtHome` until the return is called an activity.
 """
 
+import gc
 import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -50,8 +51,8 @@ from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
 from node.network.public_url import NOT_PUBLIC, PublicOptions
 from node.replica.genesis import NONCE_BYTES
-from node.results.archive import archive_old_games
 from node.results.result_store import ResultStore
+from node.results.served_games import enter_game
 from node.results.stored_games import StoredGame, delete_empty_games, delete_files, list_games
 from node.results.stored_reports import StoredReports
 from node.runtime.events import EventDispatcher, StageChanged
@@ -74,6 +75,9 @@ from node.views.lobby import LobbyView
 from node.watched import Watched
 
 log = logging.getLogger(__name__)
+
+RELEASE_SECONDS = 1.0
+"""The time after the start of a table by which the node's services have let go of the last one."""
 
 
 class AtHome(msgspec.Struct, frozen=True):
@@ -319,7 +323,7 @@ class Node:
                     activity.ended.set()
                 await trio.lowlevel.checkpoint_if_cancelled()  # A stopping node is not at Home.
                 if not self.options.has_home:
-                    if activity.group.cluster is None:  # Its nodes meet again at their last table.
+                    if self.options.unattended is None:  # A server deletes only its own games.
                         self._delete_empty_games()  # With Home, `games` does this.
                     return
                 self.notices.clear()
@@ -379,10 +383,10 @@ class Node:
         """
         self._enter(Starting())
         if (unattended := self.options.unattended) is not None:
-            takes_seat, game = False, table.descriptor.continues or table.chain_id
-            archive_old_games(
-                self.data_dir, self.results, group.id, kept=unattended.games_kept, running=game
-            )
+            takes_seat = False
+            enter_game(self.data_dir, self.results, table, kept=unattended.games_kept)
+        else:  # No server may delete a game that a person has opened.
+            self.results.unmark_served(group.id, table.descriptor.continues or table.chain_id)
         async with open_table(
             group, table, takes_seat=takes_seat, make_runtime=self._make_runtime
         ) as opened:
@@ -390,6 +394,8 @@ class Node:
                 self.notices.tell_once(internet.notice)
             self.notices.tell(f"{table.descriptor.name}: at the table")
             self._enter(AtTable(opened))
+            if unattended is not None:
+                await _free_last_table(opened)
             await opened.runtime.ended.wait()
         return opened.place.next_table, opened.is_seated
 
@@ -421,11 +427,15 @@ class Node:
 
     @property
     def results(self) -> ResultStore:
-        """The results of the player's games. Raises `OperatorError` as `keys` does."""
+        """The results of the player's games, or of an unattended server's current game.
+
+        Raises `OperatorError` as `keys` does.
+        """
         if self._keys is None and is_new_player(self.data_dir):
             return ResultStore(self.data_dir.results, b"")  # Only adding a result needs a key.
         if self._results is None:
-            self._results = ResultStore(self.data_dir.results, self.keys.identity.public_key)
+            identity, is_server = self.keys.identity.public_key, self.options.unattended is not None
+            self._results = ResultStore(self.data_dir.results, identity, is_limited=is_server)
         return self._results
 
     def games(self) -> list[StoredGame]:
@@ -568,6 +578,16 @@ class Node:
             activity.failures.append(error)
             activity.scope.cancel(repr(error))  # The table records this reason.
             await activity.ended.wait()
+
+
+async def _free_last_table(opened: OpenTable) -> None:
+    """Free the memory of the table before `opened`.
+
+    A table has reference cycles, and Python would let several old halls pile up.
+    """
+    with trio.move_on_after(RELEASE_SECONDS):
+        await opened.runtime.ended.wait()
+    gc.collect()
 
 
 async def _run_until(ended: trio.Event, serve: Callable[[], Awaitable[None]]) -> None:

@@ -32,6 +32,17 @@ class Recognition(Record, frozen=True):
     time_ms: Uint
 
 
+class ServedGame(Record, frozen=True):
+    """A game that this node has played only as an unattended server, which may delete it.
+
+    `game` is the chain id of its first table. `tables` has the chain ids of those that it opened.
+    """
+
+    group: bytes
+    game: bytes
+    tables: tuple[bytes, ...] = ()
+
+
 class Labels(Record, frozen=True):
     """A player's local notes on devices, groups and tables. They are sent to no other node.
 
@@ -43,6 +54,7 @@ class Labels(Record, frozen=True):
         recognitions: The new devices that the player has agreed to, oldest first.
         choices: The ids of the tables that the player has opened, and of the results that they have
             confirmed, the latest last. The last one of each game decides which table counts.
+        served: The games of an unattended server that it has not deleted yet, oldest first.
     """
 
     aliases: tuple[tuple[bytes, str], ...] = ()
@@ -50,6 +62,11 @@ class Labels(Record, frozen=True):
     empty: tuple[bytes, ...] = ()
     recognitions: tuple[Recognition, ...] = ()
     choices: tuple[bytes, ...] = ()
+    served: tuple[ServedGame, ...] = ()
+
+    def served_game(self, group: bytes, game: bytes) -> ServedGame | None:
+        """Return the entry of a game in `served`, or None."""
+        return next((e for e in self.served if (e.group, e.game) == (group, game)), None)
 
 
 NO_LABELS = Labels()

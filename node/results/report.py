@@ -169,9 +169,7 @@ def build_report(
         OperatorError: There are no results, or `group` or `result` does not name exactly one.
     """
     held = list(stored) if current is None else _with_current(list(stored), current)
-    by_group: dict[bytes, list[HeldResult]] = {}
-    for entry in held:
-        by_group.setdefault(entry.summary.group, []).append(entry)
+    by_group = _by_group(held)
     me = own_identity(held)
     tallies = {key: Tally(entries, me, labels.choices) for key, entries in by_group.items()}
     current_game = current and (current.summary.group, current.summary.game)
@@ -186,6 +184,9 @@ def build_report(
     latest = {entry.summary.group: entry for entry in tables}
     shown = _find_shown(held, tallies, result) if result else _latest_table(tables, latest, group)
     group_id = shown.summary.group
+    if labels.served_game(group_id, shown.summary.game):  # It counts with no other game.
+        by_group[group_id] = [e for e in by_group[group_id] if e.summary.game == shown.summary.game]
+        tallies[group_id] = Tally(by_group[group_id], me, labels.choices)
     tally = tallies[group_id]
     counting = tally.counted
 
@@ -229,6 +230,13 @@ def build_report(
         new_devices=tuple(dict.fromkeys(new_devices)),
         other_tables=tuple(each.chain_id.hex() for each in left if each.game == shown.summary.game),
     )
+
+
+def _by_group(held: Iterable[HeldResult]) -> dict[bytes, list[HeldResult]]:
+    groups: dict[bytes, list[HeldResult]] = {}
+    for entry in held:
+        groups.setdefault(entry.summary.group, []).append(entry)
+    return groups
 
 
 def _find_shown(held: Sequence[HeldResult], tallies: dict[bytes, Tally], result: str) -> HeldResult:

@@ -9,7 +9,7 @@ played, there is always room for two results: the one that the node computed its
 result from a later block of that table.
 """
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from pathlib import Path
 
@@ -17,11 +17,11 @@ from msgspec.structs import replace
 
 from consensus.encoding import INT_MAX, encode
 from node import system
-from node.errors import ErrorCode, OperatorError
+from node.errors import ErrorCode, OperatorError, trying_to
 from node.replica.genesis import Descriptor
 from node.replica.names import name_key, normalize_name, validate_name
 from node.results.branches import WHOLE_GAME_VERSION, Game, Tally
-from node.results.people import Labels, People, Recognition
+from node.results.people import Labels, People, Recognition, ServedGame
 from node.results.report import ID_CHARS, find_result
 from node.results.standings import (
     Decision,
@@ -31,7 +31,7 @@ from node.results.standings import (
     merge,
     own_identity,
 )
-from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Match, Result, summary_id
+from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Match, Result, Summary, summary_id
 from node.storage.files import read_record, write_atomic
 from node.texts import Text
 
@@ -78,32 +78,63 @@ class ResultStore:
         damaged: One message for each file that could not be read and was skipped.
     """
 
-    def __init__(self, directory: Path, identity: bytes) -> None:
+    def __init__(self, directory: Path, identity: bytes, *, is_limited: bool = False) -> None:
         """Load the results stored in `directory`. The first write creates the directory.
 
         `identity` is this node's identity key, which is recorded as the sender of its own results.
+        A store that `is_limited` holds no results until `limit_to` names a game.
         """
         self._directory, self._own_identity = directory, identity
+        self._only_game = (b"", b"") if is_limited else None  # With its group's id first.
+        self._other_games: dict[tuple[bytes, bytes], list[Path]] = {}  # Their files.
         self._tables: dict[bytes, list[HeldResult]] = {}
+        self._loaded: dict[bytes, list[Path]] = {}
         self._tallies: dict[bytes, Tally] = {}
-        self.damaged: list[str] = []
-        for path in sorted(directory.glob(f"*{SUFFIX}")):
-            try:
-                held = read_record(path, _TAG, FILE_BYTES_MAX, HeldResult)
-            except OperatorError as error:
-                self.damaged.append(str(error))
-            else:
-                self._tables.setdefault(held.summary.chain_id, []).append(held)
-        self._loaded = {key: [*map(self._path, held)] for key, held in self._tables.items()}
-        self._tables = {chain_id: merge(held) for chain_id, held in self._tables.items()}
         self._people: dict[bytes, People] = {}
         self._stacks: dict[tuple[bytes, bytes], dict[str, int]] = {}
+        self.damaged: list[str] = []
+        self._load(directory.glob(f"*{SUFFIX}"))
         self.labels = Labels()
         if (path := directory / LABELS_FILE).exists():
             try:
                 self.labels = read_record(path, _LABELS_TAG, LABELS_BYTES_MAX, Labels)
             except OperatorError:
                 self.damaged.append(f"{path} is damaged")
+
+    def _load(self, paths: Iterable[Path]) -> None:
+        """Replace the results in memory with those in the files `paths`."""
+        tables: dict[bytes, list[HeldResult]] = {}
+        for path in sorted(paths):
+            try:
+                held = read_record(path, _TAG, FILE_BYTES_MAX, HeldResult)
+            except OperatorError as error:
+                self.damaged.append(str(error))
+                continue
+            summary = held.summary
+            if self._is_within_limit(summary):
+                tables.setdefault(summary.chain_id, []).append(held)
+            else:
+                self._other_games.setdefault((summary.group, summary.game), []).append(path)
+        self._loaded = {key: [*map(self._path, held)] for key, held in tables.items()}
+        self._tables = {chain_id: merge(held) for chain_id, held in tables.items()}
+        self._clear_caches()
+
+    def limit_to(self, group: bytes, game: bytes) -> None:
+        """Hold only the results of one game from now on, and refuse all others.
+
+        The other games keep their files, but take no memory and count for nothing.
+        """
+        if (group, game) == self._only_game:
+            return
+        for chain_id, table in self._tables.items():
+            paths = {*self._loaded.get(chain_id, ()), *map(self._path, table)}
+            summary = table[0].summary
+            self._other_games.setdefault((summary.group, summary.game), []).extend(paths)
+        self._only_game = group, game
+        self._load(self._other_games.pop(self._only_game, ()))
+
+    def _is_within_limit(self, summary: Summary) -> bool:
+        return self._only_game in {None, (summary.group, summary.game)}
 
     def groups(self) -> list[bytes]:
         """Return the ids of the groups that have standings, most recently played first.
@@ -239,6 +270,8 @@ class ResultStore:
         summary = result.summary
         if not summary.is_consistent() or len(result.evidence) > EVIDENCE_BYTES_MAX:
             return False
+        if not self._is_within_limit(summary):
+            return False
         if summary.chain_id in self.labels.empty:
             if source != Source.OWN:
                 return False
@@ -262,25 +295,6 @@ class ResultStore:
     def discard(self, chain_id: bytes) -> None:
         """Delete a table's results."""
         self._replace(chain_id, [])
-
-    def move_out(self, chain_ids: Collection[bytes], directory: Path) -> None:
-        """Move the results of these tables to `directory`, and forget them.
-
-        Raises:
-            OSError: A file cannot be moved.
-            OperatorError: The labels cannot be written.
-        """
-        moved = set(chain_ids)
-        for chain_id in chain_ids:
-            held = self._tables.pop(chain_id)
-            moved.update(each.id for each in held)
-            for path in {*self._loaded.pop(chain_id, ()), *map(self._path, held)}:
-                if (directory / path.name).exists():  # A peer has sent this result back.
-                    system.remove(path)
-                else:
-                    system.replace(path, directory / path.name)
-        system.sync_directory(directory)
-        self._set_labels(choices=tuple(each for each in self.labels.choices if each not in moved))
 
     def decide(self, result: str, *, counts: bool) -> str:
         """Record whether the player wants a game result to count in the standings.
@@ -379,6 +393,34 @@ class ResultStore:
     def mark_empty(self, chain_ids: Sequence[bytes]) -> None:
         """Durably label these tables as having ended without a roll. Raises `OperatorError`."""
         self._set_labels(empty=(*self.labels.empty, *chain_ids))
+
+    def mark_served(self, entry: ServedGame) -> None:
+        """Durably make a game the latest of `Labels.served`. Raises `OperatorError`."""
+        old = self.labels.served_game(entry.group, entry.game)
+        served = (*(other for other in self.labels.served if other != old), entry)
+        if served != self.labels.served:
+            self._set_labels(served=served)
+
+    def unmark_served(self, group: bytes, game: bytes) -> None:
+        """Durably take a game off `Labels.served`, if it is listed. Raises `OperatorError`."""
+        if (old := self.labels.served_game(group, game)) is not None:
+            self._set_labels(served=tuple(other for other in self.labels.served if other != old))
+
+    def delete_served(self, entry: ServedGame) -> None:
+        """Delete the results of a game that `limit_to` has excluded, and then its labels.
+
+        Raises `OperatorError`. The call can then be repeated.
+        """
+        key = entry.group, entry.game
+        with trying_to(f"delete old results in {self._directory}"):
+            for path in self._other_games.get(key, ()):
+                system.remove(path)
+            system.sync_directory(self._directory)
+        self._other_games.pop(key, None)
+        self._set_labels(
+            served=tuple(other for other in self.labels.served if other != entry),
+            choices=tuple(choice for choice in self.labels.choices if choice not in entry.tables),
+        )
 
     def delete_group(self, group: bytes) -> None:
         """Delete the game results of a group of players, and the local notes on it.

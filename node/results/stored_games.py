@@ -148,6 +148,19 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
     ]
 
 
+def current_game(data_dir: DataDir) -> StoredGame | None:
+    """Return the current table's entry of `list_games`, or None if it has no readable table.
+
+    Only the results of that game are held in memory. Raises `OperatorError` as `list_games` does.
+    """
+    results = ResultStore(data_dir.results, b"", is_limited=True)
+    current = latest_game(game for game in list_games(data_dir, results) if game.is_current)
+    if current is None:
+        return None
+    results.limit_to(*current.game)
+    return next(game for game in list_games(data_dir, results) if game.is_current)
+
+
 def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
     """Return the node's current game if it is in `games`, else the most recent one, or None.
 

@@ -37,7 +37,7 @@ NODE_FILES = (
     "node.log", "node.log.1", "node.log.2", "node.log.3",
 )  # fmt: skip
 """The files of a data directory that belong to its player, without the lock file."""
-NODE_DIRS = ("tables", "results", "archive", "bitcraps-setting-aside")
+NODE_DIRS = ("tables", "results", "bitcraps-setting-aside")
 """The subdirectories of a data directory that a node writes or deletes."""
 APP_LOG_FILE = "bitcraps-app.log"
 APP_FILES = ("bitcraps-app.bin", APP_LOG_FILE, "bitcraps-version.txt", "control.sock")
@@ -148,11 +148,6 @@ class DataDir(msgspec.Struct, frozen=True):
         the data directory.
         """
         return self.root / "bitcraps-setting-aside"
-
-    @property
-    def archive(self) -> Path:
-        """The path of the data directory to which an unattended server moves its older games."""
-        return self.root / "archive"
 
     def roster(self, group: bytes) -> Path:
         """Return the path of a group's roster: the approved and the removed devices."""

@@ -224,10 +224,11 @@ def read_record(path: Path, tag: str, bytes_max: int, schema: type[T]) -> T:
         raise OperatorError(f"{path} has the format of another version of BitCraps") from None
 
 
-def lock_data_dir(data_dir: Path) -> IO[bytes]:
+def lock_data_dir(data_dir: Path, *, writes_pid: bool = True) -> IO[bytes]:
     """Lock a data directory against other nodes and lobbies, and return the lock file.
 
-    The lock is released when the file is closed or the process exits.
+    The lock is released when the file is closed or the process exits. Without `writes_pid`, taking
+    it needs no disk space.
 
     Raises:
         DirectoryInUseError: Another process holds the lock.
@@ -249,11 +250,12 @@ def lock_data_dir(data_dir: Path) -> IO[bytes]:
                 "stop it; the app is a node even while it shows Home"
             )
         if os.fstat(lock.fileno()).st_nlink:
-            _write_locked(lock, f"{os.getpid()}\n")
+            if writes_pid:
+                _write_locked(lock, f"{os.getpid()}\n")
             on_failure.pop_all()
             return lock
     # The previous holder deleted the file, so that lock excluded no one.
-    return lock_data_dir(data_dir)
+    return lock_data_dir(data_dir, writes_pid=writes_pid)
 
 
 def _open_lockable(path: Path) -> IO[bytes]:

@@ -17,6 +17,7 @@ from node.storage.table_file import load_table
 from tests.harness.crowd_phones import Guest
 from tests.harness.unattended import (
     NO_COUNTDOWN,
+    SHORT_MATCH,
     Cluster,
     play_to_the_end,
     take_seat,
@@ -143,7 +144,8 @@ def test_further_node_takes_over_the_rules_with_the_hosts_command(
     group = load_table(cluster.data_dir(1).require_current().table).descriptor.group
     options = "--public-url", URL, "--cluster-secret", str(cluster.secret), "--group", group.hex()
     listen = f"127.0.0.1:{cluster.link_port(1)}"
-    with unattended_server(tmp_path / "Node1", *options, "--listen", listen, "--name", "Monday"):
+    host = *SHORT_MATCH, "--name", "Monday"
+    with unattended_server(tmp_path / "Node1", *options, "--listen", listen, *host):
         assert as_visitor(cluster, 2, 2, finishes=False)["table"] == "Monday"
 
 

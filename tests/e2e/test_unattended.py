@@ -6,22 +6,28 @@ from pathlib import Path
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from netsim.tiers.node.browser import Json
 from node.game.params import decode_params
+from node.results.result_store import ResultStore
+from node.results.served_games import make_room
 from node.settings.new_table import TableRequest, table_settings
+from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
+from node.storage.files import write_file
 from node.storage.table_file import load_table, params_of
+from tests.e2e.freeze import FROZEN
 from tests.harness.crowd_phones import Guest
+from tests.harness.ports import free_ports
 from tests.harness.unattended import (
     SHORT_MATCH,
     UnattendedServer,
     play_to_the_end,
     take_seat,
     unattended_server,
-    visit,
 )
-from tests.node.processes import TIMEOUT_SECONDS, run_checked
+from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked
 
 pytestmark = pytest.mark.process
 
@@ -102,22 +108,48 @@ def _sockets(directory: Path, names: list[str]) -> list[str]:
 
 
 @pytest.mark.slow
-def test_archive_has_the_standings_of_the_older_matches(tmp_path: Path) -> None:
-    root = tmp_path / "server"
-    with unattended_server(root, *SHORT_MATCH, "--keep-games", "1") as server:
-        for number in range(3):
-            trio.run(visit, [Guest(number, server.code, "127.0.0.1")])
-    output, _ = run_checked("standings", "--json", "--data", DataDir(root).archive)
-    assert [player["name"] for player in json.loads(output)["history"]["players"]] == ["Guest 0"]
+def test_server_whose_disk_was_full_drops_its_games_and_serves_the_same_link(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    data_dir = DataDir(root := tmp_path / "server")
+    with unattended_server(root, *SHORT_MATCH) as old:
+        as_visitor(old, 1, finishes=True)
+        stuck = as_visitor(old, 2)
+    monkeypatch.setattr("node.results.served_games.ROOM_BYTES_MIN", 1 << 62)
+    make_room(data_dir)
+    assert data_dir.table_ids() == [bytes.fromhex(stuck["chain"])]
+    with unattended_server(root, *SHORT_MATCH) as new:
+        assert as_visitor(new, 3, finishes=True)["chain"] != stuck["chain"]
+    assert new.link == old.link
+    output, _ = run_checked("standings", "--json", "--data", root)
+    assert [player["name"] for player in json.loads(output)["history"]["players"]] == ["Guest 3"]
+
+
+@pytest.mark.slow
+def test_server_changes_no_game_that_an_earlier_release_has_stored(tmp_path: Path) -> None:
+    data_dir = DataDir(root := tmp_path / "server")
+    for path, content in read_files(FROZEN / "0.5.0").items():
+        write_file(root / path.relative_to(FROZEN / "0.5.0"), content, replace=False)
+    update_app_settings(data_dir, guest_port=free_ports(1)[0])
+    tables, (group,) = data_dir.table_ids(), ResultStore(data_dir.results, b"").groups()
+    files = {path: path.read_bytes() for path in data_dir.results.glob("*.result")}
+    files |= read_files(data_dir.tables_root)
+    options = "--keep-games", "1", "--group", group.hex()
+    with unattended_server(root, *SHORT_MATCH, *options) as server:
+        last = [as_visitor(server, number, finishes=True) for number in range(2)][-1]
+    assert {*data_dir.table_ids()} == {*tables, bytes.fromhex(last["chain"])}
+    assert [path for path, content in files.items() if path.read_bytes() != content] == []
 
 
 @pytest.mark.slow
 def test_preset_has_the_rules_of_the_apps_form(tmp_path: Path) -> None:
-    with unattended_server(tmp_path / "server", "--preset", "crapless") as server:
+    with unattended_server(
+        tmp_path / "server", "--preset", "crapless", "--rule=minutes=5"
+    ) as server:
         as_visitor(server, 1)
     table = load_table(DataDir(tmp_path / "server").require_current().table)
     _, expected = table_settings(TableRequest("Club", preset="crapless"))
-    assert params_of(table) == decode_params(expected)
+    assert params_of(table) == replace(decode_params(expected), minutes=5)
 
 
 @pytest.mark.parametrize(
@@ -125,6 +157,10 @@ def test_preset_has_the_rules_of_the_apps_form(tmp_path: Path) -> None:
     [
         ("--unattended --admit-all", "leave out --admit-all"),
         ("--unattended --rule join_rule=0", "leave out --rule join_rule"),
+        ("--unattended", "add --rule minutes=30, or use --preset match"),
+        ("--unattended --preset casino", "add --rule minutes="),
+        ("--unattended --preset match --keep-stacks", "leave out --keep-stacks"),
+        ("--guest-port 7000", "needs --unattended"),
         ("--keep-games 3", "needs --unattended"),
         ("--preset match --game sicbo", "leave out --game"),
     ],

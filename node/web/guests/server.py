@@ -82,7 +82,7 @@ PORTS = range(7777, 7877)
 because browser storage is tied to the origin and open pages reconnect to that port.
 """
 PORT_WAIT_SECONDS = 5
-"""How long to wait for the port to which a proxy forwards. A process that stops frees it sooner."""
+"""How long to wait for a port that must not change. A process that stops frees it sooner."""
 LOBBY_PAUSE_SECONDS = 0.01
 """The pause between two updates of a lobby, for each player, up to `LARGE_STALE_SECONDS`.
 
@@ -314,11 +314,17 @@ class GuestServer(BaseServer):
         """Listen on the saved port or else on a free one, which is saved.
 
         The listeners use the wildcard address, because the computer can change networks. With
-        `--public-url`, a saved port never changes, because the proxy would not follow.
+        `--public-url`, a saved port never changes, because the proxy would not follow. An
+        unattended server never picks a port, because nobody would see which.
         """
-        saved = load_app_settings(self._node.data_dir)
-        if self._node.options.public.url and saved.guest_port:
-            self._listeners, self._port = await _wait_for_port(saved.guest_port), saved.guest_port
+        saved, options = load_app_settings(self._node.data_dir), self._node.options
+        fixed = saved.guest_port if options.public.url else 0
+        if options.unattended is not None:
+            fixed = options.unattended.guest_port or saved.guest_port or PORTS[0]
+        if fixed:
+            self._listeners = await _wait_for_port(fixed, is_local=not self._group.public_url)
+            self._port = fixed
+            update_app_settings(self._node.data_dir, guest_port=fixed)
             return
         # The node may not listen on its table's port yet.
         reserved = {0, self._group.player.config.listen.port or saved.table_port}
@@ -489,13 +495,14 @@ async def _listen(port: int) -> list[trio.SocketListener]:
     return []
 
 
-async def _wait_for_port(port: int) -> list[trio.SocketListener]:
-    """Listen on the proxy's port. Raises `OperatorError` after `PORT_WAIT_SECONDS`."""
+async def _wait_for_port(port: int, *, is_local: bool = False) -> list[trio.SocketListener]:
+    """Listen on exactly this port. Raises `OperatorError` after `PORT_WAIT_SECONDS`."""
     for _ in range(PORT_WAIT_SECONDS // ADDRESS_POLL_SECONDS):
         if listeners := await _listen(port):
             return listeners
         await trio.sleep(ADDRESS_POLL_SECONDS)
-    raise OperatorError(f"port {port}, to which the proxy forwards, is in use by another program")
+    role = "which the phones' link names" if is_local else "to which the proxy forwards"
+    raise OperatorError(f"port {port}, {role}, is in use by another program")
 
 
 def _require_game(app: AppState) -> None:

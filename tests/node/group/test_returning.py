@@ -24,7 +24,7 @@ from node.lifecycle.node import AtTable, Hosting, NodeOptions
 from node.network import backoff
 from node.replica.membership import EndGame, SetLocked, SetVote
 from node.results.report import ID_CHARS
-from node.results.stored_games import delete_files
+from node.results.stored_games import delete_files, find_group
 from node.results.summary import Match, Status
 from node.storage.keystore import Keys
 from node.storage.table_file import load_table
@@ -662,12 +662,18 @@ async def test_invite_does_not_lead_to_a_table_that_is_known_to_be_void(tmp_path
         assert "a table that you left" in await carla.error()
 
 
+def restart_as(player: Player, settings: Unattended | None) -> None:
+    """Change the role of a node that is at Home. It loads its results again, as a process would."""
+    player.node.options = replace(player.node.options, unattended=settings)
+    player.node._results = None
+
+
 async def become_server(player: Player, group_id: bytes) -> None:
     """Run `bitcraps host --unattended --group` in the data directory of a player who is at Home."""
     settings = Unattended(terms=Terms(PLAN.name, PLAN.params, 0), games_kept=1)
-    node = player.node
-    node.options = replace(node.options, unattended=settings)
-    host_unattended(node, config=player.config, games=node.games(), group=group_id, is_new=False)
+    last = find_group(player.node.games(), group_id.hex())
+    restart_as(player, settings)
+    host_unattended(player.node, config=player.config, last=last, is_new=False)
 
 
 async def test_server_does_not_take_over_a_friends_game_after_a_crash_in_its_move(
@@ -711,7 +717,7 @@ async def test_table_that_was_left_stays_closed_after_its_computer_has_been_a_se
         await anna.control.call(NextGame(action="new"))
         await together(anna, after=first)  # Her game with Ben is no longer the latest one.
         await anna.go_home()
-        anna.node.options = replace(anna.node.options, unattended=None)
+        restart_as(anna, None)
         resume(ben)
         await ben.view()
         anna.join(await ben.link())

@@ -1,41 +1,43 @@
 """What an unattended server decides by itself (PROTOCOL 15.8), with a real node on loopback."""
 
-import shutil
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
+from socket import create_server
 from typing import Any
 
 import pytest
-import trio
 
 from node.errors import OperatorError
 from node.game.operations import SetPaused
 from node.game.params import GameParams, encode_params
 from node.group.addresses import Addresses
 from node.group.auto_start import tap_digest
+from node.group.credentials import SeatPass, pass_digest
 from node.group.desk import Desk, Held
 from node.group.presence import ClusterStatus, Computer, Presence, Terms
 from node.group.roster import Entry
-from node.group.seating import lobby_status
+from node.group.seating import NewTable, lobby_status
 from node.group.unattended import EMPTY_MS, IDLE_MS, Abandonment, Unattended
-from node.lifecycle.node import Hosting, NodeOptions
+from node.lifecycle.node import Hosting, Node, NodeOptions
 from node.network.invite import Invite, parse_invite
 from node.network.public_url import PublicOptions
+from node.recording.ring_buffer import RING_DIR, RecordingRing
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import EndGame
-from node.results.archive import archive_old_games
-from node.results.result_store import ResultStore
+from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
+from node.storage.files import write_file
 from node.storage.keystore import Keys
-from node.storage.table_file import member_of
+from node.storage.table_file import Table, member_of
 from node.texts import Text
 from node.views.lobby import PhoneStart
 from tests.harness.ports import free_ports
-from tests.node.group.desks import CODE, Clerk, Table, signed
+from tests.node.group.desks import CODE, Clerk, Table as DeskTable, signed
 from tests.node.group.groups import party
 from tests.node.nodes import until
-from tests.node.tables import HOST
+from tests.node.processes import read_files
+from tests.node.tables import HOST, LOOPBACK_CONFIG
 from tests.node.web.guest_host import GuestHost, Socket, hosting_lobby
 
 ANN, BEN, CLEO = (Keys(bytes([number]) * 32) for number in range(3))
@@ -45,18 +47,24 @@ SECRET, PUBLIC = b"s" * 32, PublicOptions("https://craps.example.org")
 
 
 @pytest.mark.parametrize(
-    ("has_player", "is_held", "rolls_every_ms", "ends_ms"),
+    ("has_player", "is_held", "rolls_every_ms", "length", "ends_ms"),
     [
-        (False, False, 10_000, EMPTY_MS),
-        (True, False, 10**9, IDLE_MS + BETTING_MS),
-        (True, False, IDLE_MS, None),
-        (False, True, 10**9, None),
+        (False, False, 10_000, {"hands": 5}, EMPTY_MS),
+        (True, False, 10**9, {"hands": 5}, IDLE_MS + BETTING_MS),
+        (True, False, IDLE_MS, {"hands": 5}, None),
+        (True, False, IDLE_MS, {"minutes": 90}, None),
+        (True, False, 10_000, {}, IDLE_MS + BETTING_MS),
+        (False, True, 10**9, {"hands": 5}, None),
     ],
 )
 def test_game_is_abandoned_without_players_or_without_rolls_unless_its_owner_has_paused_it(
-    has_player: bool, is_held: bool, rolls_every_ms: int, ends_ms: int | None
+    has_player: bool,
+    is_held: bool,
+    rolls_every_ms: int,
+    length: dict[str, Any],
+    ends_ms: int | None,
 ) -> None:
-    abandonment = Abandonment(BETTING_MS, 0)
+    abandonment = Abandonment(GameParams(betting_max_ms=BETTING_MS, **length), 0)
 
     def is_abandoned(now_ms: int) -> bool:
         rolls = now_ms // rolls_every_ms
@@ -69,7 +77,7 @@ def test_game_is_abandoned_without_players_or_without_rolls_unless_its_owner_has
 @pytest.fixture
 def clerk() -> Clerk:
     """The desk of a server."""
-    (clerk,) = Table("Server", params=CODE).clerks
+    (clerk,) = DeskTable("Server", params=CODE).clerks
     clerk.desk = Desk(addresses=Addresses(limit=0), is_unattended=True)
     return clerk
 
@@ -87,9 +95,15 @@ def test_lobby_refuses_a_namesake_and_holds_a_phone_beyond_the_party(clerk: Cler
 
 @asynccontextmanager
 async def server(
-    root: Path, games_kept: int = 50, cluster_secret: bytes = b"", **options: Any
+    root: Path,
+    games_kept: int = 3,
+    cluster_secret: bytes = b"",
+    guest_port: int = 0,
+    **options: Any,
 ) -> AsyncIterator[GuestHost]:
-    unattended = Unattended(terms=TERMS, games_kept=games_kept, cluster_secret=cluster_secret)
+    unattended = Unattended(
+        terms=TERMS, games_kept=games_kept, guest_port=guest_port, cluster_secret=cluster_secret
+    )
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr("node.group.auto_start.COUNTDOWN_MS", 0)
         patch.setattr("node.web.guests.attendance.SILENT_SECONDS", 3_600)  # Nobody reads pings.
@@ -247,44 +261,99 @@ async def test_next_game_has_the_servers_terms_and_frees_only_what_departed_phon
 
 
 @pytest.mark.slow
-async def test_old_games_move_to_an_archive_that_is_a_data_directory(tmp_path: Path) -> None:
+async def test_old_games_and_their_names_go_but_what_a_person_has_opened_stays(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 0)
     async with server(tmp_path, games_kept=2) as host:
-        async with host.socket(ANN) as ann:
-            await seat(host, ann, ANN, "Ann")
-        chains = [host.table.runtime.table.chain_id]
-        for _ in range(4):
-            await next_game(host)
-            chains.append(host.table.runtime.table.chain_id)
         data_dir = host.node.data_dir
-        kept = [chains[0], *chains[2:]]  # Games without a player do not displace Ann's.
-        for directory, expected in (DataDir(data_dir.archive), [chains[1]]), (data_dir, kept):
-            stored = await trio.to_thread.run_sync(ResultStore, directory.results, b"")
-            assert {held.summary.chain_id for held in stored.all()} == {*expected}
-            assert directory.table_ids() == sorted(expected)
-        assert host.node.results.labels.choices == tuple(kept)
-        assert len(host.node.results.all()) == len(kept)
-    await trio.to_thread.run_sync(assert_restored_game_is_archived_again, data_dir, chains[1])
-    await trio.to_thread.run_sync(assert_archive_keeps_its_own_copy, data_dir, chains[1])
+        write_file(archived := tmp_path / "archive" / "old", b"kept", replace=False)
+        async with host.socket(ANN) as ann:
+            await seat(host, ann, ANN, "Rude Name")
+        await next_game(host)
+        async with host.socket(BEN) as ben:  # The name is no longer that of Ann's key.
+            await seat(host, ben, BEN, "rude name")
+        report = await host.table.standings()
+        assert [row.name for row in report.history.players] == ["rude name"]
+        await next_game(host)
+        files = read_files(data_dir.tables_root) | read_files(data_dir.results)
+        assert [path for path, content in files.items() if b"Rude Name" in content] == []
+        assert len(data_dir.table_ids()) == 2
+        opened = host.table.runtime.table
+    async with running_at(data_dir, opened, NodeOptions()):
+        pass
+    files = read_files(data_dir.table_dir(opened.chain_id).root / RING_DIR)
+    monkeypatch.setattr(RecordingRing.__init__, "__defaults__", (0, (), bytes))  # No room.
+    options = NodeOptions(unattended=Unattended(terms=TERMS, games_kept=1))
+    async with running_at(data_dir, None, options) as node:
+        last = (await node.at_table()).runtime.table
+    assert {*data_dir.table_ids()} == {opened.chain_id, last.chain_id}
+    assert read_files(data_dir.table_dir(opened.chain_id).root / RING_DIR) == files != {}
+    assert archived.read_bytes() == b"kept"
 
 
-def assert_restored_game_is_archived_again(data_dir: DataDir, chain_id: bytes) -> None:
-    """A backup that never deletes a file has an archived game in both of its places."""
-    shutil.copytree(data_dir.archive, data_dir.root, dirs_exist_ok=True)
-    results = ResultStore(data_dir.results, b"")
-    group, running = results.all()[0].summary.group, results.labels.choices[-1]
-    archive_old_games(data_dir, results, group, kept=2, running=running)
-    assert chain_id not in data_dir.table_ids()
-    assert DataDir(data_dir.archive).table_dir(chain_id).table.exists()
-    assert len([*data_dir.archive.glob(f"*/{chain_id.hex()}")]) == 2
+@asynccontextmanager
+async def running_at(
+    data_dir: DataDir, table: Table | None, options: NodeOptions
+) -> AsyncIterator[Node]:
+    """Yield a node that has resumed `table`, or has started a new one alone."""
+    node = Node(data_dir, options)
+    async with node.running():
+        if table is None:
+            node.host(LOOPBACK_CONFIG, NewTable(name="Sunday", params=TERMS.params, seats=1))
+        else:
+            node.resume(LOOPBACK_CONFIG, table)
+        await node.stage.wait_for(lambda _: node.table)
+        yield node
 
 
-def assert_archive_keeps_its_own_copy(data_dir: DataDir, chain_id: bytes) -> None:
-    """Archive a result once more, as when another node of the cluster has sent it back."""
-    archive = DataDir(data_dir.archive).results
-    (archived,) = archive.iterdir()
-    shutil.copy(archived, data_dir.results)
-    results = ResultStore(data_dir.results, b"")
-    archived.write_bytes(b"the first copy")
-    results.move_out([chain_id], archive)
-    assert archived.read_bytes() == b"the first copy"
-    assert not (data_dir.results / archived.name).exists()
+@pytest.mark.slow
+async def test_after_a_reset_the_next_game_is_only_for_phones_with_the_new_link(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.desk.PARTY_GUESTS_MAX", 2)
+    async with server(tmp_path) as host, host.socket(ANN) as ann, host.socket(BEN) as ben:
+        await seat(host, ann, ANN, "Ann")
+        await seat(host, ben, BEN, "Ben")
+        group, old = host.table.place.group, host.invite
+        group.set_roster(group.roster.approve([Entry(BEN.identity.public_key, "Ben", 1)]))
+        await until(lambda: len(group.connected_phones()) == 2)
+        group.reset_links()
+        await next_game(host)
+        for socket, keys, name in (ann, ANN, "Ann"), (ben, BEN, "Ben"):
+            reply = await ask(host, socket, keys, name, invite=old)
+            assert reply["text"]["code"] == "needs_current_link"
+            seat_pass = SeatPass(keys.identity.public_key, keys.sign_link(pass_digest("")), "")
+            assert not group.desk.admits_outsider(
+                host.table.place.venue(), group.roster, group.codes(), b"", seat_pass
+            )
+        async with host.socket(CLEO) as cleo:
+            assert not (await ask(host, cleo, CLEO, "Cleo"))["held"]
+            await host.wait_for_guest("Cleo")
+        await seat(host, ann, ANN, "Ann")
+
+
+def test_reset_in_the_lobby_ends_the_invites_of_its_phones(clerk: Clerk) -> None:
+    clerk.changes = {"seats": 4}
+    assert clerk.ask("Pia", 1) == ""
+    clerk.desk.retire_code(clerk.venue)
+    (request,) = clerk.desk.waiting
+    assert not clerk.desk.approves_unasked(clerk.venue, request)
+
+
+async def test_server_takes_only_its_own_port(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    busy, free = free_ports(2)
+    monkeypatch.setattr("node.web.guests.server.PORTS", (busy, free))
+    monkeypatch.setattr("node.web.guests.server.ADDRESS_POLL_SECONDS", 1)
+    monkeypatch.setattr("node.web.guests.server.PORT_WAIT_SECONDS", 1)
+    with create_server(("", busy)):
+        async with server(tmp_path / "first", public=PUBLIC) as host:
+            update_app_settings(host.node.data_dir, guest_port=0)  # As at a first start.
+            with pytest.raises(OperatorError, match=f"port {busy}, .* is in use"):
+                await host.server.open()
+            assert load_app_settings(host.node.data_dir).guest_port == 0
+        async with server(tmp_path / "second", guest_port=free, public=PUBLIC) as host:
+            await host.server.open()
+            assert load_app_settings(host.node.data_dir).guest_port == free
