@@ -257,8 +257,8 @@ def _game_problems(game: GameState) -> Iterator[str]:
         if (session.phase == Phase.OPEN) == session.needs_roll():
             yield f"session {session.serial} is in a phase that does not fit its bets"
     has_pauser = bool(pause.pausers) or not pause.manual
-    pausers = {slot for slot in pause.pausers if slot < len(game.accounts)}
-    if not has_pauser or len(pausers) < len(pause.pausers):
+    distinct = {slot for slot in pause.pausers if slot < len(game.accounts)}
+    if not has_pauser or len(distinct) < len(pause.pausers):
         yield "the table was paused by nobody, or twice by one member"
     if max(pause.resumed_ms, game.clock.played_ms) > game.time_ms:
         yield "a timer of the table starts in the future"
