@@ -19,7 +19,7 @@ from node.results.people import ServedGame
 from node.results.result_store import ResultStore
 from node.runtime.saved_statistics import STATISTICS_FILE
 from node.storage.config import DataDir
-from node.storage.files import is_present, lock_data_dir
+from node.storage.files import is_present, lock_data_dir, remove_unfinished_files
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table
 from node.storage.wal import WAL_FILE
@@ -106,6 +106,7 @@ def _delete_oldest(
         try:
             for chain_id in entry.tables:
                 _delete_table(data_dir, chain_id)
+            remove_unfinished_files(data_dir.results)
             results.delete_served(entry)
         except OperatorError as error:
             log.warning("old game not deleted reason=%s", error)

@@ -41,6 +41,7 @@ PROBE_RETRIES = 10
 The check itself takes the lock briefly. Without retries, two processes that check at the same time
 could mistake each other for the holder.
 """
+_TEMP_ID_BYTES = 4
 _LOCKED_BYTE = b" "
 """Filler for the first byte of a locked file. On Windows, the lock keeps other processes from
 reading that byte, so the content starts after it.
@@ -77,7 +78,7 @@ def atomic_file(path: Path, *, replace: bool) -> Iterator[IO[bytes]]:
     if not replace:
         require_absent(path)
     with trying_to(f"write {path}"):
-        temp_path = path.with_name(f".{path.name}.{secrets.token_hex(4)}")
+        temp_path = path.with_name(f".{path.name}.{secrets.token_hex(_TEMP_ID_BYTES)}")
         stream = system.create_private(temp_path)
         try:
             with stream:
@@ -92,6 +93,16 @@ def atomic_file(path: Path, *, replace: bool) -> Iterator[IO[bytes]]:
             system.remove(temp_path)
             raise
         system.sync_directory(path.parent)
+
+
+def remove_unfinished_files(directory: Path) -> None:
+    """Delete the temporary files that `atomic_file` has left in `directory` when it was killed.
+
+    Nothing may be writing there. Raises `OperatorError`.
+    """
+    with trying_to(f"delete temporary files in {directory}"):
+        for path in directory.glob(".*." + "[0-9a-f]" * 2 * _TEMP_ID_BYTES):
+            system.remove(path)
 
 
 def _rename_without_replacing(source: Path, path: Path) -> None:

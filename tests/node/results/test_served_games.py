@@ -152,7 +152,7 @@ class Killed(BaseException):
     """Stands for the end of the process."""
 
 
-def is_killed_at(step: int, work: Callable[[], None]) -> bool:
+def is_killed_at(step: int, work: Callable[[], object]) -> bool:
     """Run `work`, and stop it before it removes or renames a file for the time number `step`."""
     steps = itertools.count()
 
@@ -191,6 +191,17 @@ def test_restart_finishes_a_deletion_that_was_killed_at_any_step(tmp_path: Path)
         return is_killed
 
     assert len([*itertools.takewhile(is_interrupted, itertools.count())]) >= 9
+
+
+def test_result_whose_writing_was_killed_does_not_outlast_its_game(tmp_path: Path) -> None:
+    server = Server(tmp_path, kept=1)
+    server.play(FIRST)
+    other = result_at(table_named("rude name", continues=FIRST))
+    assert is_killed_at(0, lambda: server.results.add(other, Source.OWN))
+    assert any(b"rude name" in content for content in read_files(tmp_path).values())
+    server.restart()
+    server.play(SECOND)
+    assert not any(b"rude name" in content for content in read_files(tmp_path).values())
 
 
 def test_game_that_cannot_be_deleted_stops_nothing_and_is_tried_again(tmp_path: Path) -> None:
