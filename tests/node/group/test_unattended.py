@@ -351,8 +351,9 @@ async def test_server_takes_only_its_own_port(
     with create_server(("", busy)):
         async with server(tmp_path / "first", public=PUBLIC) as host:
             update_app_settings(host.node.data_dir, guest_port=0)  # As at a first start.
-            with pytest.raises(OperatorError, match=f"port {busy}, .* is in use"):
+            with pytest.raises(OperatorError, match=f"port {busy}, .* is in use") as refusal:
                 await host.server.open()
+            assert "--guest-port" in refusal.value.terminal_text
             assert load_app_settings(host.node.data_dir).guest_port == 0
         async with server(tmp_path / "second", guest_port=free, public=PUBLIC) as host:
             await host.server.open()
