@@ -174,7 +174,7 @@ class OpenGroup:
         self.phones_may_start = load_app_settings(player.data_dir).phones_may_start
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.place: Place | None = None
-        self._place_secret = b""  # The `phone_secret` at the start of `place`.
+        self._place_secret = b""  # The `phone_secret` at the start of `place`, if it is known.
         self._woken = trio.Event()
         self.copy_warnings = CopyWarnings(self.peers, self.desk, notices)
         url = player.public_url or self.roster.public_url
@@ -226,15 +226,16 @@ class OpenGroup:
         """Make `place` the node's current one, and drop the join requests for the previous one.
 
         An unattended server frees what the phones hold that have left since the last game. After a
-        reset of its link, it keeps no seats.
+        reset of its link, it frees what all of them hold. It also does after a restart, because it
+        does not know which link the phones of a resumed game have.
         """
         guests = {guest.identity for guest in self.place.phones()} if self.place else set[bytes]()
         is_resumed = self.place is None and place.has_table
         if self.player.unattended and not is_resumed:
-            connected = self.connected_phones()
-            guests.intersection_update(connected if self._place_secret == self.phone_secret else ())
-            self.desk.addresses.release(connected)
-        self.place, self._place_secret = place, self.phone_secret
+            staying = self.connected_phones() if self._place_secret == self.phone_secret else ()
+            guests.intersection_update(staying)
+            self.desk.addresses.release(staying)
+        self.place, self._place_secret = place, b"" if is_resumed else self.phone_secret
         self.desk.clear(self.roster, guests, monotonic_ms())
 
     @property

@@ -312,7 +312,11 @@ async def test_after_a_reset_the_next_game_is_only_for_phones_with_the_new_link(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.group.desk.PARTY_GUESTS_MAX", 2)
-    async with server(tmp_path) as host, host.socket(ANN) as ann, host.socket(BEN) as ben:
+    async with (
+        server(tmp_path, seats_per_address=2) as host,
+        host.socket(ANN) as ann,
+        host.socket(BEN) as ben,
+    ):
         await seat(host, ann, ANN, "Ann")
         await seat(host, ben, BEN, "Ben")
         group, old = host.table.place.group, host.invite
@@ -331,6 +335,22 @@ async def test_after_a_reset_the_next_game_is_only_for_phones_with_the_new_link(
             assert not (await ask(host, cleo, CLEO, "Cleo"))["held"]
             await host.wait_for_guest("Cleo")
         await seat(host, ann, ANN, "Ann")
+
+
+@pytest.mark.slow
+async def test_restart_does_not_give_phones_with_an_old_link_their_places_back(
+    tmp_path: Path,
+) -> None:
+    async with server(tmp_path) as host, host.socket(ANN) as ann:
+        await seat(host, ann, ANN, "Ann")
+        host.table.place.group.reset_links()
+        data_dir, table = host.node.data_dir, host.table.runtime.table
+    async with running_at(data_dir, table, NodeOptions(unattended=Unattended(terms=TERMS))) as node:
+        place, key = await node.place(), ANN.identity.public_key
+        place.group.connected_phones = lambda: (key,)
+        assert key in place.group.desk.addresses
+        place.group.enter(place)  # As for the next game.
+        assert key not in place.group.desk.addresses
 
 
 def test_reset_in_the_lobby_ends_the_invites_of_its_phones(clerk: Clerk) -> None:
