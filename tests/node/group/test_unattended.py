@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 
 from node.errors import OperatorError
+from node.game.game_clock import MINUTE_MS
 from node.game.operations import SetPaused
 from node.game.params import GameParams, encode_params
 from node.group.addresses import Addresses
@@ -51,13 +52,14 @@ SECRET, PUBLIC = b"s" * 32, PublicOptions("https://craps.example.org")
     [
         (False, False, 10_000, {"hands": 5}, EMPTY_MS),
         (True, False, 10**9, {"hands": 5}, IDLE_MS + BETTING_MS),
-        (True, False, IDLE_MS, {"hands": 5}, None),
-        (True, False, IDLE_MS, {"minutes": 90}, None),
+        (True, False, IDLE_MS, {"hands": 5}, 60 * MINUTE_MS),
+        (True, False, IDLE_MS, {"hands": 10}, 90 * MINUTE_MS),
+        (True, False, IDLE_MS, {"minutes": 10}, 40 * MINUTE_MS),
         (True, False, 10_000, {}, IDLE_MS + BETTING_MS),
         (False, True, 10**9, {"hands": 5}, None),
     ],
 )
-def test_game_is_abandoned_without_players_or_without_rolls_unless_its_owner_has_paused_it(
+def test_game_is_abandoned_without_players_or_rolls_or_if_drawn_out_unless_its_owner_has_paused_it(
     has_player: bool,
     is_held: bool,
     rolls_every_ms: int,
@@ -71,7 +73,17 @@ def test_game_is_abandoned_without_players_or_without_rolls_unless_its_owner_has
         abandonment.observe(rolls, now_ms, has_player=has_player, is_held=is_held)
         return abandonment.is_abandoned(now_ms)
 
-    assert next(filter(is_abandoned, range(0, 3_600_000, 1_000)), None) == ends_ms
+    assert next(filter(is_abandoned, range(0, 120 * MINUTE_MS, 1_000)), None) == ends_ms
+
+
+def test_pause_postpones_the_time_limit_by_its_own_length() -> None:
+    abandonment = Abandonment(GameParams(minutes=10), 0)
+
+    def is_abandoned(minute: int) -> bool:
+        abandonment.observe(minute, minute * MINUTE_MS, has_player=True, is_held=20 < minute <= 27)
+        return abandonment.is_abandoned(minute * MINUTE_MS)
+
+    assert next(filter(is_abandoned, range(120)), None) == 47
 
 
 @pytest.fixture
