@@ -15,6 +15,7 @@ from node.group.stored_tables import has_run, may_have_run
 from node.proofs.checkpoint import Checkpoint
 from node.replica.genesis import Descriptor, chain_id_of
 from node.replica.loss_limit import LossLimit
+from node.results.branches import is_unplayed
 from node.results.evidence import ResultEvidence
 from node.results.result_store import ResultStore
 from node.results.standings import Decision, HeldResult, Source
@@ -116,14 +117,16 @@ class OwnHistory:
     def missed_result(self, game: bytes, witness: bytes) -> tuple[HeldResult, Branch] | None:
         """Return the result with which others have continued `game`, and its table, or None.
 
-        The computer `witness` was a validator there. The result is verified and undecided, and
-        takes at most the player's bets. It is not weaker than one that the player has confirmed.
+        The computer `witness` was a validator there. The result has a block, is verified and
+        undecided, and takes at most the player's bets. It is not weaker than one that the player
+        has confirmed.
         """
         candidates = [
             held
             for held in self._results.held(self._group.id)
             if held.summary.continues == game and witness in held.summary.validators
             if held.source == Source.VERIFIED and not self._results.own(held.summary.chain_id)
+            if not is_unplayed(held)
         ]
         held = max(candidates, key=lambda held: held.rank, default=None)
         if held is None or held.decision or not held.result.evidence:

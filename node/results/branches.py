@@ -144,7 +144,7 @@ class Game:
 
     def _backers(self, held: HeldResult, rival: HeldResult) -> set[bytes]:
         """Return the validators that went the way of `held` when it parted from `rival`."""
-        if _is_unplayed(held):  # Its founders may have voided their signatures (PROTOCOL 15.6).
+        if is_unplayed(held):
             return set()
         if (fork := self._fork(held, rival)) is None:
             return set(held.summary.founders)
@@ -157,7 +157,8 @@ class Game:
             return set() if is_abandoned else voters.intersection(held.summary.founders)
         first = held
         for table in reversed(lineage[lineage.index(fork.summary.chain_id) + 1 : -1]):
-            if (earlier := self._tables.get(table)) and _takes_over(first, earlier):
+            earlier = self._tables.get(table)
+            if earlier and not is_unplayed(earlier) and _takes_over(first, earlier):
                 first = earlier
         return voters.intersection(first.summary.founders)
 
@@ -243,8 +244,11 @@ def _has_whole_game(held: HeldResult) -> bool:
     return held.summary.rules_version >= WHOLE_GAME_VERSION
 
 
-def _is_unplayed(held: HeldResult) -> bool:
-    """Return True for the start of a table that continues a game. A move counts as one block."""
+def is_unplayed(held: HeldResult) -> bool:
+    """Return True for the start of a table that continues a game. A move counts as one block.
+
+    Such a result proves only signatures, which may be void (PROTOCOL 15.6).
+    """
     return any(held.summary.height == height + 1 for _, height in held.result.origins[-1:])
 
 

@@ -637,6 +637,37 @@ async def test_founder_that_signs_and_crashes_finds_the_successor(
         await host.control.submit((Sit(0),))
 
 
+async def test_joining_a_next_game_does_not_confirm_the_result_of_a_void_table(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        *players, carla = await group.table("Anna", "Ben", "Carla")
+        host, founder = sorted(players, key=lambda player: player.keys.identity.public_key)
+        await carla.go_home()
+        old = await host.view()
+        with pytest.MonkeyPatch.context() as patch:
+            crash_when_storing(founder, patch, has_stored=False)
+            for player in players:
+                await player.view(lambda view: view.next_game.computers == ("Anna", "Ben"))
+                await player.control.call(NextGame())
+            assert "battery" in await founder.error()
+        void = await host.view(lambda view: view.chain != old.chain and view.next_game.is_possible)
+        await host.control.call(NextGame(action="new"))
+        await together(host, after=void.chain)
+        await host.go_home()
+        resume(founder)
+        await play_on(founder)
+        played = await founder.view()
+        resume(host)
+        await until(lambda: bool(founder.node.results.verified(bytes.fromhex(void.chain))))
+        table_of(founder).place.step()
+        text = await accept(founder, "another game")
+        await together(*players, after=played.chain)
+        assert "discarded" not in text
+        assert not has_left(founder, played)
+        assert played.chain in counted_tables(founder)
+
+
 async def test_founder_cannot_void_a_table_at_which_it_has_voted(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         anna, ben, carla = await without_carla(group)

@@ -90,6 +90,16 @@ def test_signatures_give_a_table_no_claim_until_it_has_a_block(
     assert states(store) == {"AB": "played", "BAC": state}
 
 
+@pytest.mark.parametrize(("blocks", "state"), [(1, "replaced"), (2, "waiting")])
+def test_table_without_a_block_lends_no_backers_to_one_that_continues_it(
+    store: ResultStore, blocks: int, state: str
+) -> None:
+    attend(store, FOUR, ended(table("AC", FOUR)))
+    signed = table("BAC", FOUR, blocks=blocks)
+    receive(store, signed, ended(table("B", signed, blocks=99)))
+    assert states(store)["B"] == state
+
+
 def test_table_that_was_left_needs_no_shares_and_is_not_the_latest(tmp_path: Path) -> None:
     data_dir = DataDir(tmp_path)
     store, discarded = ResultStore(data_dir.results, key_of("A")), table("A", FOUR, blocks=99)
