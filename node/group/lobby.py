@@ -112,6 +112,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
         closing_stacks: Each person's chips at the end of their last known table, by `name_key`.
         checkpoint: The id of the checkpoint that this node reports, if it continues a game.
         successor: Returns a draft with the origin and start that this node would sign, or None.
+        voiders: Returns the identity keys of the founders who have made a table void.
         people: The players' names, in the order in which colors are assigned to them.
         may_sign: Whether the node may sign a new table. False while the old table can still play,
             and while a node that is alone is still looking for the other members.
@@ -127,6 +128,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True):
     closing_stacks: Mapping[str, int] = msgspec.field(default_factory=dict)
     checkpoint: bytes = b""
     successor: Callable[[Descriptor], Descriptor | None] = lambda _: None
+    voiders: Callable[[Descriptor], Collection[bytes]] = lambda _: ()
     people: Sequence[str] = ()
     may_sign: bool = True
     devices: Sequence[Entry] = ()
@@ -448,6 +450,7 @@ class Lobby:
             and (votes == own.votes or _all_must_vote(draft, founders))
             and {*situation.roster.removed_ids} <= {*params.barred}
             and (not terms.continues or situation.successor(draft) == draft)
+            and not situation.voiders(draft)
         )
         return params if is_acceptable else None
 
@@ -645,6 +648,9 @@ class Lobby:
             return missing
         if self._draft is None and (out_of_step := self._out_of_step(situation)):
             return out_of_step
+        voiders = () if self._draft is None else situation.voiders(self._draft)
+        if others := [key for key in self._listed if key in voiders and key != self._identity]:
+            return others
         if host == self._identity:
             if self._draft is None:
                 return [key for key in _clashing(self._listed.values()) if key != host]

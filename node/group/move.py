@@ -159,8 +159,7 @@ class Move:
             self._successors[draft] = None
             with suppress(RefutedError):
                 self._successors[draft] = self.checkpoint.successor(draft)[0]
-        successor = self._successors[draft]
-        return None if successor is None or self._signatures().is_void(successor) else successor
+        return self._successors[draft]
 
 
 def remaining_validators(membership: Membership, founders: Collection[bytes]) -> int:

@@ -54,10 +54,15 @@ class Signatures(msgspec.Struct, frozen=True, kw_only=True):
         """Return the chain ids of up to `VOIDED_MAX` tables that `signer` will never join."""
         return tuple(each.chain_id for each in self.void if each.signer == signer)
 
+    def voiders(self, descriptor: Descriptor) -> set[bytes]:
+        """Return the founders whose votes a table needs, and who are known to have voided it."""
+        chain_id = chain_id_of(descriptor)
+        signers = (each.signer for each in self.void if each.chain_id == chain_id)
+        return needed_founders(descriptor).intersection(signers)
+
     def is_void(self, descriptor: Descriptor) -> bool:
-        """Return True if a founder whose vote a table needs is known to have voided it."""
-        chain_id, needed = chain_id_of(descriptor), needed_founders(descriptor)
-        return any(each.chain_id == chain_id and each.signer in needed for each in self.void)
+        """Return True if a table has `voiders`."""
+        return bool(self.voiders(descriptor))
 
     def has_given_up(self, descriptor: Descriptor) -> bool:
         """Return True if this node no longer stands by its signature of a table that it never ran.

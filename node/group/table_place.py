@@ -688,7 +688,10 @@ class TablePlace(Place):
         may_sign = is_stopped and not (self._is_looking or member is None or member.removed)
         situation = replace(situation, present=screen, may_sign=may_sign)
         if click.consent.terms.continues:
-            return replace(situation, checkpoint=self._move.report, successor=self._move.successor)
+            return replace(
+                situation, checkpoint=self._move.report, successor=self._move.successor,
+                voiders=self._signatures.value.voiders,
+            )  # fmt: skip
         players, descriptor = self._players(), self._runtime.table.descriptor
         stacks = {
             name_key(self._counts_as(p.identity, p.name) if p.guest else p.name): p.stack

@@ -22,6 +22,7 @@ class Founder:
         self.checkpoint, self.report = checkpoint, checkpoint.id
         self.lobby = Lobby(KEYS[slot], checkpoint.proof.descriptor.group)
         self.peers: list[Founder] = []
+        self.voiders: list[bytes] = []
 
     @property
     def presence(self) -> Presence:
@@ -35,6 +36,7 @@ class Founder:
             peers={peer.own.identity: peer.presence for peer in self.peers},
             present=Screen(computers=(self.own, *(peer.own for peer in self.peers))),
             successor=lambda draft: self.checkpoint.successor(draft)[0],
+            voiders=lambda _: self.voiders,
         )  # fmt: skip
 
     @property
@@ -109,6 +111,21 @@ def test_draft_from_another_state_than_the_reported_one_is_not_signed(
     host.step()
     friend.step()
     assert (len(host.drafts), bool(friend.lobby.signed_move)) == (1, False)
+
+
+def test_founder_that_voids_the_draft_is_named_in_place_of_the_host(
+    founders: list[Founder],
+) -> None:
+    host, friend, liar = founders
+    for each in founders:
+        each.peers = [other for other in founders if other is not each]
+    for each in founders:
+        each.press()
+    friend.voiders = [liar.own.identity]
+    for each in founders:
+        each.step()
+    assert friend.lobby.signed_move is None
+    assert (host.step(), friend.shown.waiting_for) == (None, (liar.own.member.nickname,))
 
 
 def test_computer_that_returns_after_the_draft_is_not_waited_for(founders: list[Founder]) -> None:

@@ -15,13 +15,14 @@ from node.game.operations import PlaceBet, Sit
 from node.game.params import JoinRule, encode_params
 from node.game.state import GameState
 from node.group.auto_start import tap_digest
-from node.group.presence import Terms
+from node.group.presence import Presence, Terms
 from node.group.roster import Entry
 from node.group.signature_store import SignatureStore
 from node.group.signatures import VoidSignature
 from node.group.unattended import Unattended
 from node.lifecycle.node import AtTable, Hosting, NodeOptions
 from node.network import backoff
+from node.replica.genesis import chain_id_of
 from node.replica.membership import EndGame, SetLocked, SetVote
 from node.results.report import ID_CHARS
 from node.results.stored_games import delete_files, find_group
@@ -666,6 +667,31 @@ async def test_joining_a_next_game_does_not_confirm_the_result_of_a_void_table(
         assert "discarded" not in text
         assert not has_left(founder, played)
         assert played.chain in counted_tables(founder)
+
+
+async def test_founder_that_voids_the_draft_is_named(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.lobby.GRACE_MS", 0)
+    async with party(tmp_path) as group:
+        *players, carla = await group.table("Anna", "Ben", "Carla")
+        host, liar = sorted(players, key=lambda player: player.keys.identity.public_key)
+        await carla.go_home()
+        place, old = table_of(liar).place, await host.view()
+        honest = place._presence
+
+        def void_the_draft() -> Presence:
+            draft = place._lobby.signed_move
+            return replace(honest(), voided=(chain_id_of(draft),) if draft else ())
+
+        monkeypatch.setattr(place, "_presence", void_the_draft)
+        for player in players:
+            await player.view(lambda view: view.next_game.computers == ("Anna", "Ben"))
+            await player.control.call(NextGame())
+        await until(lambda: bool(table_of(host).place._signatures.value.void))
+        table_of(host).place.step()
+        view = await host.view()
+        assert (view.chain, view.next_game.waiting_for) == (old.chain, (liar.name,))
 
 
 async def test_founder_cannot_void_a_table_at_which_it_has_voted(tmp_path: Path) -> None:
