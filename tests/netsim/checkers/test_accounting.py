@@ -70,9 +70,11 @@ def test_timed_game_keeps_the_short_window_and_ends_with_its_last_hand(
 ) -> None:
     if target:
         monkeypatch.setattr(f"node.game.{target}", bug)
-    seed = 1  # A hand has to end between 10 and 60 s, or a short minute changes nothing.
-    run = CoreTierRun(resolve(parse_scenario(TIMED), seed), seed)
-    run.advance(150 * 10**6)
+    for seed in range(10):  # The dice decide when a hand ends, and thus whether a bug shows.
+        run = CoreTierRun(resolve(parse_scenario(TIMED), seed), seed)
+        run.advance(150 * 10**6)
+        if run.violation or (not violation and run.cluster.replicas[0].final.membership.has_ended):
+            break
     if violation:
         assert run.violation is not None
         assert violation in run.violation.text

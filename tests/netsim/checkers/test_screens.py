@@ -25,7 +25,7 @@ pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 UNCHECKED = {
     "It is wording, of which the ledger has none.": {
         "PageState": "terms term_texts node_error",
-        "TableView": "dice_text shooter_requirement",
+        "TableView": "dice_text shooter_requirement halt_text",
         "PlayerView": "offence",
         "BettingArea": "group pays rule",
         "Combination": "name title rule",
@@ -84,6 +84,8 @@ table = {lobby = true, guests = [0, 0], rules = ["hands=1", "betting_min_ms=1000
 limits.small_screens = true
 liveness = {podiums = 1, within = "300s"}
 """
+MATCHES_MAX = 10
+"""Matches are played until somebody wins a bet, because only then does a screen have top wins."""
 CASINO = """
 table = {guests = [0], rules = ["betting_min_ms=1000", "rake_bp=300", "minutes=5"]}
 fault = [{kind = "end-game", on = "rolls", nth = 4}]
@@ -182,11 +184,19 @@ def samples() -> list[Sample]:
             (PlayersPage, check_player_list),
         ):
             patcher.patch(screens, check.__name__, partial(collect, kind, check))
-        for game in MATCH, CASINO, SICBO:
-            outcome, _ = simulate(parse_scenario(PARTY + game), 0)
-            assert not outcome.violations
-            assert outcome.counters.get("reports_checked"), game
+        for seed in range(MATCHES_MAX):
+            _play(MATCH, seed)
+            if any("'top_wins': [{" in repr(shown) for _, shown, _ in found):
+                break
+        _play(CASINO, 0)
+        _play(SICBO, 0)
     return found
+
+
+def _play(game: str, seed: int) -> None:
+    outcome, _ = simulate(parse_scenario(PARTY + game), seed)
+    assert not outcome.violations
+    assert outcome.counters.get("reports_checked"), game
 
 
 def test_each_field_is_checked_or_listed_with_a_reason(samples: list[Sample]) -> None:

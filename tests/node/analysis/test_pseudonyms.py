@@ -115,7 +115,7 @@ def test_recording_bundle_redacts_paths_and_names_from_error_messages(
     data_dir = record_scenario(HEALTHY_SCENARIO, tmp_path / "calm") / "node-3"
     ring, error_text = (
         RecordingRing(data_dir),
-        "OperatorError: player 1 cannot write /srv/ann smith/x: full",
+        "OperatorError: player 1 cannot write /storage/ann smith/x: full",
     )
     ring.append(
         (INPUT, int(InputKind.END), 10_000, 1_700_000_010_000, [(0, b"")], (), (), error_text)
@@ -124,7 +124,7 @@ def test_recording_bundle_redacts_paths_and_names_from_error_messages(
     assert log("bundle", tmp_path / "bundle.zip", data_dir)[0] == 0
     output = log("show", tmp_path / "bundle.zip", "--kind", "end")[1]
     assert "OperatorError: Bbbbbbbb cannot write ... full" in output
-    assert not re.search(b"player|smith|srv", content_of(tmp_path / "bundle.zip"))
+    assert not re.search(b"player|smith|storage", content_of(tmp_path / "bundle.zip"))
 
 
 @pytest.mark.slow

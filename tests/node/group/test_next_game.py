@@ -86,7 +86,7 @@ async def test_new_game_needs_an_ended_table_sound_rules_and_consent_to_the_same
         for node in (anna, ben):
             await node.submit((EndGame(),))
         for node in (anna, ben):
-            await node.wait_for_view(lambda view: view.ended)
+            await node.wait_for_view(lambda view: len(view.next_game.computers) == 2)
         with pytest.raises(OperatorError, match="continue or to a new game first"):
             await anna.call(NextGame(action="start"))
         with pytest.raises(OperatorError, match="cannot play with these rules"):
