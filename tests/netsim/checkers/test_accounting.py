@@ -73,14 +73,13 @@ def test_timed_game_keeps_the_short_window_and_ends_with_its_last_hand(
     for seed in range(10):  # The dice decide when a hand ends, and thus whether a bug shows.
         run = CoreTierRun(resolve(parse_scenario(TIMED), seed), seed)
         run.advance(150 * 10**6)
-        if run.violation or (not violation and run.cluster.replicas[0].final.membership.has_ended):
-            break
-    if violation:
-        assert run.violation is not None
-        assert violation in run.violation.text
-    else:
-        assert run.violation is None
-        assert run.cluster.replicas[0].final.membership.has_ended
+        if run.violation is not None:
+            assert violation, run.violation.text
+            assert violation in run.violation.text
+            return
+        if not violation and run.cluster.replicas[0].final.membership.has_ended:
+            return
+    pytest.fail("no run has shown the bug" if violation else "no game has ended")
 
 
 @pytest.mark.parametrize("is_kept", [True, False])
