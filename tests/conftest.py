@@ -18,11 +18,14 @@ from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.fork_server import fork_server
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.page_builds import choose_page_build, modules_build  # noqa: F401
+from tests.private_network import enter_private_network
 from tests.programs import REQUIREMENTS, is_available
 from tests.servers import SERVER_FIXTURES, authority, coturn, each_broker, mosquitto  # noqa: F401
 
 if TYPE_CHECKING:
     from playwright.sync_api import Browser
+
+pytest_plugins = ["tests.seeds"]
 
 KINDS = ("namespace", "browser", "process", "simulation", "unit")
 """The marks of which every test has exactly one, slowest first. `pyproject.toml` describes them."""
@@ -170,7 +173,8 @@ def _sort_modules(items: list[pytest.Item]) -> None:
 
 @pytest.fixture(scope="session", autouse=True)
 def _prepare_session(tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
-    """Exclude the collected tests from garbage collection, and enable the fork server."""
+    """Enter a private network, freeze the collected tests' objects, and enable the fork server."""
+    enter_private_network()
     # `bitcraps log` caches its reports, which must not end up in the developer's home directory.
     os.environ["XDG_CACHE_HOME"] = str(tmp_path_factory.mktemp("cache"))
     # On first use, Hypothesis looks for the owner of its random generator among the objects that

@@ -38,26 +38,41 @@ Result = TypeVar("Result")
 
 @contextmanager
 def deterministic_environment(seed: int) -> Iterator[None]:
-    """Make trio's scheduling, worker threads, system randomness and the clocks follow from `seed`.
+    """Enter `seeded_system`, and keep everything else about this computer from affecting a run.
 
     Inside the context, the nodes log nothing and other sources of nondeterminism raise
     `NondeterminismError`.
     """
-    import trio._core._run as run  # Trio has no public API for this; its own tests do the same.
-
-    rng = random.Random(f"system {seed}")
 
     def read_variable(name: str, _default: object = None) -> str:
         return VARIABLES[name] if name in VARIABLES else os.environ[name]
 
     with (
         _without_node_logs(),
+        seeded_system(seed),
+        patch_in_thread(os.environ, "get", read_variable),
+        patch.object(keystore, "VERSION", VERSION),
+        patch.object(feed, "id", id, create=True),  # It is only the key of a cache there.
+        determinism_guard(FORBIDDEN_IN_NODE_TIER),
+    ):
+        yield
+
+
+@contextmanager
+def seeded_system(seed: int) -> Iterator[None]:
+    """Make trio's scheduling, worker threads, system randomness and the clocks follow from `seed`.
+
+    The clocks read trio's time, so the run inside the context needs a `MockClock`.
+    """
+    import trio._core._run as run  # Trio has no public API for this; its own tests do the same.
+
+    rng = random.Random(f"system {seed}")
+    with (
         patch.multiple(run, _ALLOW_DETERMINISTIC_SCHEDULING=True, _r=random.Random(seed)),
         patch.object(trio, "current_time", process_time),
         patch_in_thread(trio.to_thread, "run_sync", _run_as_worker),
         patch_in_thread(trio.from_thread, "run_sync", lambda function, *args: function(*args)),
         patch_in_thread(os, "urandom", rng.randbytes),
-        patch_in_thread(os.environ, "get", read_variable),
         patch_in_thread(secrets, "randbelow", rng.randrange),
         patch_in_thread(secrets, "token_bytes", lambda size=32: rng.randbytes(size)),
         patch_in_thread(time, "perf_counter_ns", _now_ns),
@@ -65,9 +80,6 @@ def deterministic_environment(seed: int) -> Iterator[None]:
         patch_in_thread(time, "thread_time", lambda: 0.0),  # Computing takes no simulated time.
         patch_in_thread(time, "perf_counter", lambda: 0.0),
         patch.object(files, "PROBE_RETRIES", 0),  # No other process can be probing a lock.
-        patch.object(keystore, "VERSION", VERSION),
-        patch.object(feed, "id", id, create=True),  # It is only the key of a cache there.
-        determinism_guard(FORBIDDEN_IN_NODE_TIER),
     ):
         yield
 

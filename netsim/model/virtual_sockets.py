@@ -1,13 +1,15 @@
 """Simulated TCP and UDP sockets on top of the network model, for running the real transport code.
 
-Each host has one IP address. Stream data is split into segments, and the network model decides when
-each one arrives. A segment on a cut link waits until the link heals, as if TCP retransmitted it. A
-corrupted segment is delivered, so the link's cipher must detect it. A datagram can be lost,
-duplicated or reordered. A corrupted datagram is dropped, as if its checksum had failed.
+Each host has one IP address, and a loopback address that leads to itself.
 
-All events happen in virtual time and in a deterministic order. Between nodes, a network carries
-either streams or datagrams, and the nodes must discover which. Phones always use streams. These are
-not encrypted, so their segments are never corrupted: TCP's checksum would have them sent again.
+Stream data is split into segments, and the network model decides when each one arrives. A segment
+on a cut link waits until the link heals, as if TCP retransmitted it. A corrupted segment is
+delivered, so the link's cipher must detect it. A datagram can be lost, duplicated or reordered. A
+corrupted datagram is dropped, as if its checksum had failed.
+
+All events happen in virtual time and in a deterministic order. Between nodes, a network may carry
+only streams or only datagrams, and the nodes must discover which. Phones always use streams. These
+are not encrypted, so their segments are never corrupted: TCP's checksum would have them sent again.
 """
 
 # Trio's sockets accept more argument types than these.
@@ -25,6 +27,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from functools import partial
 from hashlib import blake2b
+from itertools import count
+from typing import Literal
 from unittest.mock import patch
 
 import trio
@@ -44,6 +48,7 @@ SEGMENT_BYTES = 16 << 10
 BUFFER_BYTES = 256 << 10
 """The maximum number of bytes in flight in one direction. A writer blocks at this limit."""
 PORT = 7777
+LOOPBACK = "127.0.0.1"
 FIRST_EPHEMERAL_PORT = 50_000
 """The first port that is assigned to a socket that does not request a specific one."""
 DUMMY_FILENO = 1_000_000
@@ -68,7 +73,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
         self,
         model: NetworkModel,
         *,
-        datagrams: bool = False,
+        protocols: Container[Literal["tcp", "udp"]] = ("tcp",),
         routers: Sequence[NatKind] = (),
         phones: Container[int] = (),
     ) -> None:
@@ -76,13 +81,13 @@ class VirtualNetwork(trio.abc.SocketFactory):
 
         Args:
             model: Decides the delay and loss of each segment or datagram.
-            datagrams: If True, only UDP works between nodes. Otherwise, only TCP works.
+            protocols: The protocols that work between nodes.
             routers: The type of each host's NAT, which applies to datagrams.
             phones: The hosts that run a browser instead of a node.
         """
         self.model = model
         self.routers = NatModel(routers)
-        self.datagrams, self.phones = datagrams, phones
+        self.protocols, self.phones = protocols, phones
         self.bound: dict[SocketAddress, list[VirtualUdpSocket]] = {}
         self.digest = blake2b(digest_size=16)
         self.segments = 0
@@ -150,7 +155,10 @@ class VirtualNetwork(trio.abc.SocketFactory):
     def send_datagram(self, datagram: bytes, source: SocketAddress, to: SocketAddress) -> None:
         """Send a datagram through the NATs and the network model, which may drop it."""
         self.segments += 1
-        a, b = host_at(source[0]), host_at(to[0])
+        a = host_at(source[0])
+        if to[0] == LOOPBACK:
+            source, to = (LOOPBACK, source[1]), (source[0], to[1])
+        b = host_at(to[0])
         self.digest.update(f"{self.now_us} {a} {b} {len(datagram)} ".encode() + datagram)
         observed = self.routers.translate_outbound(a, source, to)
 
@@ -171,9 +179,9 @@ class VirtualNetwork(trio.abc.SocketFactory):
         """Make the transport open virtual UDP sockets instead of real ones within this context."""
 
         def open_socket(
-            _family: int, local: SocketAddress | None = None, remote: SocketAddress | None = None
+            family: int, local: SocketAddress | None = None, remote: SocketAddress | None = None
         ) -> object:
-            if not self.datagrams:
+            if "udp" not in self.protocols or family == real.AF_INET6:
                 raise OSError(errno.ENETUNREACH, "this simulated network does not carry UDP")
             return VirtualUdpSocket(self, HOST.get(), local, remote)
 
@@ -229,7 +237,7 @@ class VirtualSocket(trio.socket.SocketType):
         self.host = host
         self._network = network
         self._peer: VirtualSocket | None = None
-        self._port = PORT
+        self._ip, self._port = address_of(host), PORT
         self._closed = False
         self._received = bytearray()
         self._error: OSError | None = None
@@ -262,8 +270,15 @@ class VirtualSocket(trio.socket.SocketType):
 
     @override
     async def bind(self, address: tuple[str, int]) -> None:
-        """Bind to the port in `address`, or to the default port. The IP address is ignored."""
-        self._port = address[1] or PORT
+        """Bind to the port in `address`, or to a free one, on all addresses of the host."""
+        self._use_loopback_for(address)
+        taken = self._network.listeners
+        free = (port for port in count(FIRST_EPHEMERAL_PORT) if (self.host, port) not in taken)
+        self._port = address[1] or next(free)
+
+    def _use_loopback_for(self, address: tuple[str, int]) -> None:
+        if address[0] == LOOPBACK:
+            self._ip = LOOPBACK
 
     @override
     def listen(self, backlog: int = 0) -> None:
@@ -274,14 +289,14 @@ class VirtualSocket(trio.socket.SocketType):
     @override
     def getsockname(self) -> tuple[str, int]:
         """Return the local address."""
-        return address_of(self.host), self._port
+        return self._ip, self._port
 
     @override
     def getpeername(self) -> tuple[str, int]:
         """Return the remote address."""
         if self._peer is None:
             raise OSError(errno.ENOTCONN, "not connected")
-        return address_of(self._peer.host), self._peer._port
+        return self._peer.getsockname()
 
     def _notify(self) -> None:
         changed, self._changed = self._changed, trio.Event()
@@ -305,9 +320,10 @@ class VirtualSocket(trio.socket.SocketType):
     @override
     async def connect(self, address: tuple[str, int]) -> None:
         """Connect to a listener in one round trip. This blocks while the link is cut."""
-        target = host_at(address[0])
+        self._use_loopback_for(address)
+        target = self.host if address[0] == LOOPBACK else host_at(address[0])
         network = self._network
-        if network.datagrams and self.host not in network.phones:
+        if "tcp" not in network.protocols and self.host not in network.phones:
             raise ConnectionRefusedError(
                 errno.ECONNREFUSED, "this simulated network does not carry TCP"
             )
@@ -319,6 +335,7 @@ class VirtualSocket(trio.socket.SocketType):
             if listener is not None and not self._closed:
                 accepted = VirtualSocket(network, target)
                 accepted._peer, accepted._port = self, listener._port
+                accepted._use_loopback_for(address)
                 self._peer = accepted  # From now on, a reset or a close reaches both ends.
                 network.open += accepted, self
                 listener._accept_queue.append(accepted)

@@ -9,9 +9,9 @@ from node.game.operations import CreateSession, Sit
 from node.replica import replica as replica_module, state_sync
 from node.results.inspection import open_store, read_node_summary
 from tests.node.restartable_nodes import (
-    RestartableNode,
     at_height,
     fill_blocks,
+    four_nodes,
     play,
 )
 
@@ -24,7 +24,7 @@ async def test_node_that_missed_many_blocks_catches_up_by_state_sync_and_votes_a
 ) -> None:
     monkeypatch.setattr(state_sync, "SYNC_LAG_BLOCKS", LAG_BLOCKS)
     monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", SNAPSHOT_INTERVAL)
-    nodes = [RestartableNode(tmp_path, index) for index in range(4)]
+    nodes = four_nodes(tmp_path)
     lagging = nodes[3]
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:

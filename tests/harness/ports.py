@@ -1,17 +1,25 @@
-"""Loopback ports that no other test takes between the choice of a port and its use."""
+"""Ports that no other test takes between the choice of a port and its use.
+
+On the simulated operating system, each of these ports belongs to a host of its own.
+"""
 
 import os
 import secrets
 import socket
 from collections.abc import Iterator
-from contextlib import suppress
+from contextlib import contextmanager, suppress
 from itertools import cycle, islice
 
+import trio
+
+from netsim.model.virtual_sockets import HOST, LOOPBACK, address_of
 from node.network.interfaces import PORTS
 from transport.base import Address
 
 FIRST_PORT = 10_081
 """Browsers refuse some ports, of which 10080 is the highest (Fetch standard, "Port blocking")."""
+SIMULATED_PORTS = range(9_000, 9_250)
+"""The port of each simulated host, by its index. The test itself runs on host 0."""
 
 
 def _candidate_ports() -> Iterator[int]:
@@ -33,17 +41,54 @@ def _is_free(port: int) -> bool:
     return False
 
 
-_PORTS = _candidate_ports()
+_sources: list[Iterator[int]] = [filter(_is_free, _candidate_ports())]
+"""The free ports of the real operating system, and those of a simulated one while it runs."""
+
+
+@contextmanager
+def simulated_ports() -> Iterator[None]:
+    """Make `free_ports` return the ports of new simulated hosts, within this context."""
+    _sources.append(iter(SIMULATED_PORTS[1:]))
+    try:
+        yield
+    finally:
+        _sources.pop()
 
 
 def free_ports(count: int) -> list[int]:
     """Return `count` free ports that no other test gets at the same time."""
-    return list(islice(filter(_is_free, _PORTS), count))
+    return [next(_sources[-1]) for _ in range(count)]
 
 
 def free_address() -> Address:
-    """Return a loopback address that is free for both TCP and UDP.
+    """Return an address that is free for both TCP and UDP.
 
     A link uses both protocols, and port 0 yields a port that is free for only one of them.
     """
-    return Address("127.0.0.1", *free_ports(1))
+    return address_at(*free_ports(1))
+
+
+def address_at(port: int) -> Address:
+    """Return the address of the simulated host that has this port, or else that of loopback."""
+    is_simulated = port in SIMULATED_PORTS
+    return Address(address_of(SIMULATED_PORTS.index(port)) if is_simulated else LOOPBACK, port)
+
+
+@contextmanager
+def on_host_of(port: int) -> Iterator[None]:
+    """Run the `with` body, and the tasks that it starts, on the simulated host that has this port.
+
+    Any other port leaves them on the current host.
+    """
+    token = HOST.set(SIMULATED_PORTS.index(port) if port in SIMULATED_PORTS else HOST.get(0))
+    try:
+        yield
+    finally:
+        HOST.reset(token)
+
+
+async def occupy(address: Address) -> trio.SocketListener:
+    """Listen on a TCP address as another program would, until the result is closed."""
+    with on_host_of(0 if address.is_loopback or address.is_wildcard else address.port):
+        (listener,) = await trio.open_tcp_listeners(address.port, host=address.host)
+    return listener

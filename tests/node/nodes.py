@@ -1,11 +1,12 @@
 """Real nodes in the test's own process, each with a data directory and a control socket."""
 
 from collections.abc import AsyncIterator, Callable
-from contextlib import asynccontextmanager
+from contextlib import AsyncExitStack, asynccontextmanager
 from pathlib import Path
 
 import pytest
 import trio
+from msgspec.structs import replace
 
 from node.app.servers import Servers
 from node.control.control import Control, NodeAccess
@@ -19,7 +20,9 @@ from node.storage.config import Config, DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
 from node.views.table import TableView
+from tests.harness.ports import address_at, on_host_of
 from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
+from transport.base import Address
 
 
 @asynccontextmanager
@@ -30,16 +33,31 @@ async def running_node(
     config: Config = LOOPBACK_CONFIG,
     options: NodeOptions | None = None,
 ) -> AsyncIterator[Node]:
-    """Yield a node that plays at a table, which is first stored in `data_dir` if it is new."""
+    """Yield a node that plays at a table, which is first stored in `data_dir` if it is new.
+
+    The node runs on the host of its address in the table, or else on that of its port in `config`.
+    """
     if not data_dir.table_dir(table.chain_id).table.exists():
         data_dir.root.mkdir(exist_ok=True)
         store_new_table(data_dir, table)
+    port = _port_in(table, keys) or config.listen.port
+    if config.listen.is_loopback:
+        config = replace(config, listen=Address(address_at(port).host, config.listen.port))
     node = Node(data_dir, options or NodeOptions(), keys)
-    async with node.running() as nursery:
-        node.resume(config, table)
-        await Servers(node, nursery).open_socket()
+    async with AsyncExitStack() as stack:
+        with on_host_of(port):
+            nursery = await stack.enter_async_context(node.running())
+            node.resume(config, table)
+            await Servers(node, nursery).open_socket()
         await node.at_table()
         yield node
+
+
+def _port_in(table: Table, keys: Keys) -> int:
+    """Return a player's port in the table file, or 0 if it has none."""
+    slot = table.slot_of(keys.identity.public_key)
+    addresses = () if slot is None else table.addresses[slot]
+    return int(addresses[0].rpartition(":")[2]) if addresses else 0
 
 
 async def run_node(

@@ -14,25 +14,22 @@ from node.game.registry import CRAPS
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Node
 from node.storage.config import DataDir
-from node.storage.table_file import rules_of
+from node.storage.keystore import Keys
+from node.storage.table_file import Table, rules_of
 from node.views.table import TableView
 from tests.node.nodes import running_node
 from tests.node.tables import make_table
 
 PASS = PlaceBet(0, CrapsBet.PASS, 0, 10)
 DOWN = TakeDown(0, CrapsBet.PASS, 0)
-SEATING = make_table(
-    4, params=encode_params(GameParams(betting_min_ms=0, kb_per_minute=KB_PER_MINUTE_MAX))
-)
+PARAMS = GameParams(betting_min_ms=0, kb_per_minute=KB_PER_MINUTE_MAX)
 
 
 class RestartableNode:
     """A node that runs in the test process. Cancel `scope` to stop it; call `run` to restart it."""
 
-    def __init__(self, root: Path, index: int) -> None:
-        self.table, keys, _ = SEATING
-        self.keys = keys[index]
-        self.data_dir = DataDir(root / str(index))
+    def __init__(self, root: Path, table: Table, keys: Keys) -> None:
+        self.table, self.keys, self.data_dir = table, keys, DataDir(root)
         self.data_dir.root.mkdir()
         store_new_table(self.data_dir, self.table)
         self.scope = trio.CancelScope()
@@ -50,6 +47,12 @@ class RestartableNode:
     async def view(self) -> TableView:
         async with await self.client() as client:
             return await client.view()
+
+
+def four_nodes(root: Path) -> list[RestartableNode]:
+    """Return the validators of a new table. None of them runs yet."""
+    table, keys, _ = make_table(4, params=encode_params(PARAMS))
+    return [RestartableNode(root / str(index), table, own) for index, own in enumerate(keys)]
 
 
 async def fill_blocks(node: RestartableNode, count: int) -> None:

@@ -1,4 +1,4 @@
-"""Builders for signed test tables whose members listen on free loopback ports."""
+"""Builders for signed test tables whose members listen on free ports."""
 
 from collections.abc import Callable
 from typing import TypeAlias
@@ -10,7 +10,7 @@ from node.network.mesh import Contact, LinkSetup, Mesh
 from node.storage.config import Config
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
-from tests.harness.ports import free_ports
+from tests.harness.ports import address_at, free_ports
 from transport.base import Address
 
 HOST = "127.0.0.1"
@@ -29,7 +29,7 @@ def make_table(
     """Return (table, keys, ports) in member order. A member with port 0 has no address."""
     keys = member_keys(bytes([i + 1]) * 32 for i in range(size))
     ports = ports or free_ports(size)
-    addresses = [(f"{HOST}:{port}",) if port else () for port in ports]
+    addresses = [(str(address_at(port)),) if port else () for port in ports]
     table = build_signed_table(keys, params, name=name, addresses=addresses)
     assert table.validate() is None
     return table, keys, ports

@@ -23,7 +23,7 @@ class UdpMesh:
 
     def __init__(self, seed: int, loss: float, size: int, routers: Sequence[NatKind] = ()) -> None:
         self.model = NetworkModel(size, Random(seed), links=Links(loss=1000 * loss))
-        self.network = VirtualNetwork(self.model, datagrams=True, routers=routers)
+        self.network = VirtualNetwork(self.model, protocols=("udp",), routers=routers)
         table, keys, _ = make_table(size, [PORT] * size)
         self.peers = [MeshPeer(table, keys[index], index, PORT) for index in range(size)]
         for index, peer in enumerate(self.peers):

@@ -108,7 +108,7 @@ class NodeTierRun(TableRun):
         self._keys = [*member_keys(secrets[:n]), *map(Keys, secrets[n:])]
         self._model = build_network_model(self, self.make_rng("wires"))
         self.network = VirtualNetwork(
-            self._model, datagrams=link.transport == "udp", routers=link.nat,
+            self._model, protocols=(link.transport,), routers=link.nat,
             phones=range(n, self._model.nodes),
         )  # fmt: skip
         self.network.on_message = self._on_message

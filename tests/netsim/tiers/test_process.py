@@ -28,6 +28,8 @@ from node.storage.config import TableDir
 from tests.netsim.command import run_netsim
 from tests.node.processes import table_root
 
+pytestmark = pytest.mark.real_os("the proxies use real sockets")
+
 SCENARIO_HEADER = 'name = "x"\ntier = "process"\nduration = "9s"\n'
 PAUSE_SCENARIO = SCENARIO_HEADER + (
     '[nodes]\ncount = 2\n[workload]\nthink = "50ms"\n'

@@ -155,6 +155,7 @@ async def test_reason_is_recorded_although_no_file_can_grow(
     assert not summary.gaps
 
 
+@pytest.mark.real_os("SQLite waits in real time")
 async def test_wait_for_a_locked_database_is_recorded_although_the_write_fails(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -77,6 +77,7 @@ async def monitored(
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.real_os("urllib is the client")
 async def test_metrics_and_health_reflect_the_node(tmp_path: Path) -> None:
     async with solo_node(DataDir(tmp_path)) as node, monitored(node) as (monitor, base):
         await Control(node).submit([CreateSession(1)])
@@ -98,6 +99,7 @@ async def test_metrics_and_health_reflect_the_node(tmp_path: Path) -> None:
         assert samples_of((await get(base, "/metrics"))[1]) == {("healthy",): 0}
 
 
+@pytest.mark.real_os("urllib is the client")
 async def test_health_needs_no_optional_package(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -120,6 +122,7 @@ async def test_missing_server_for_phones_and_full_disk_are_unhealthy(
 
 
 @pytest.mark.slow
+@pytest.mark.real_os("urllib is the client")
 async def test_table_without_a_quorum_is_unhealthy_until_it_returns(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:

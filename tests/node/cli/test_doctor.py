@@ -24,6 +24,7 @@ async def diagnostics_for(listen: Address) -> dict[str, DiagnosticResult]:
 @pytest.mark.parametrize(
     ("kind", "check_name"), [(socket.SOCK_STREAM, "TCP"), (socket.SOCK_DGRAM, "UDP")]
 )
+@pytest.mark.real_os("another program has a real socket")
 async def test_port_used_by_another_program_is_reported_with_its_address(
     kind: socket.SocketKind, check_name: str
 ) -> None:

@@ -148,6 +148,7 @@ def test_device_is_counted_under_another_name(store: ResultStore, run: Run) -> N
     check_aliases(run)
 
 
+@pytest.mark.real_os("the command runs in a thread")
 async def test_running_node_counts_a_device_under_another_name(tmp_path: Path, run: Run) -> None:
     table, (keys,), _ = make_table(1, params=encode_params(GameParams()))
     store_new_table(DataDir(tmp_path), table)
@@ -179,6 +180,7 @@ def test_stopped_node_shows_the_last_block_of_its_store(tmp_path: Path, run: Run
     assert sum(player["net"] for player in game["players"]) + game["bank"] + game["on_hold"] == 0
 
 
+@pytest.mark.real_os("the command runs in a thread")
 async def test_running_node_shows_its_live_state_and_takes_the_decision(
     tmp_path: Path, run: Run
 ) -> None:

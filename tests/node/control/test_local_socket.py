@@ -15,6 +15,8 @@ from node.control import local_socket
 from node.control.local_socket import LOOPBACK, UNAUTHENTICATED_MAX, connect_local, serve_local
 from node.errors import OperatorError
 
+pytestmark = pytest.mark.real_os("sockets and their files are the subject")
+
 GREETING = b"!"
 
 

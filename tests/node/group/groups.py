@@ -27,9 +27,7 @@ from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_join
 from node.views.lobby import LobbyView
 from node.views.table import TableView
-from tests.harness.ports import free_ports
-from tests.node.tables import HOST
-from transport.base import Address
+from tests.harness.ports import free_address, on_host_of
 
 PARAMS = GameParams(
     buy_in=1_000, betting_min_ms=0, betting_max_ms=TIMER_MS_MAX, absent_ms=TIMER_MS_MAX
@@ -46,7 +44,7 @@ class Player:
         self.keys = Keys(digest("test", f"{name}{device}".encode()))
         self.data_dir = DataDir(root / f"{name}{device}")
         self.data_dir.root.mkdir(exist_ok=True)
-        self.config = Config(nickname=name, listen=Address(HOST, free_ports(1)[0]))
+        self.config = Config(nickname=name, listen=free_address())
 
     async def start(self, options: NodeOptions | None = None) -> None:
         """Start the app, at Home."""
@@ -58,7 +56,8 @@ class Player:
                 task_status.started()
                 await trio.sleep_forever()
 
-        await self._nursery.start(run)
+        with on_host_of(self.config.listen.port):
+            await self._nursery.start(run)
 
     async def go_home(self) -> None:
         """Close the table without leaving it, which looks like a crash to the others."""
@@ -156,7 +155,12 @@ async def start(host: Player, *others: Player) -> None:
     lobby = await host.lobby(lambda lobby: len(lobby.agreement.computers) == count)
     await host.control.call(StartGame(lobby.agreement.shown))
     await together(host, *others)
-    for player in host, *others:  # Before the links were up, the table looked stopped.
+    await until_playing(host, *others)
+
+
+async def until_playing(*players: Player) -> None:
+    """Wait until no screen offers a next game. Before its links are up, a table looks stopped."""
+    for player in players:
         await player.view(lambda view: not view.next_game.is_possible)
 
 

@@ -21,11 +21,11 @@ from node.replica.genesis import Join, lobby_id_of
 from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import member_of, sign_join
 from node.watched import Watched
+from tests.harness.ports import free_address, on_host_of
 from transport.base import Address, Counters, LinkClosed, parse_address
 from transport.endpoint import LinkListener, dial
 from transport.link import NO_CHAIN, Link
 
-LOOPBACK = Address("127.0.0.1", 0)
 KEYS = [Keys(bytes([i]) * 32) for i in range(6)]
 PARAMS = b"p"
 AUTOJUMP_SECONDS = 0.02
@@ -61,15 +61,16 @@ async def listening(
     *,
     chain_id: bytes = NO_CHAIN,
 ) -> AsyncIterator[Address]:
-    """Accept links on loopback and yield the address. `listener_scope` stops the listener."""
+    """Accept links on a new host, and yield its address. `listener_scope` stops the listener."""
     listener = LinkListener(credentials_of(keys, chain_id), prologue, expects, Counters(), serve)
+    address = free_address()
 
     async def listen(task_status: "trio.TaskStatus[list[Address]]") -> None:
-        with listener_scope or trio.CancelScope():
-            await listener.serve(LOOPBACK, task_status)
+        with listener_scope or trio.CancelScope(), on_host_of(address.port):
+            await listener.serve(address, task_status)
 
     async with trio.open_nursery() as nursery:
-        [address] = await nursery.start(listen)
+        await nursery.start(listen)
         yield address
         nursery.cancel_scope.cancel()
 

@@ -19,9 +19,8 @@ from node.results.summary import PlayerResult, Result, Status, Summary
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_accept
-from tests.harness.ports import free_ports
+from tests.harness.ports import address_at, free_ports
 from tests.node.nodes import run_node
-from tests.node.tables import HOST
 
 GROUP = b"friday's group 1"
 NAMES = ("Carla", "Anna", "Ben", "Guest", "Troll", "Stranger")
@@ -55,7 +54,7 @@ def group_table(
     )  # fmt: skip
     names = [member.nickname for member in descriptor.members]
     accepts = tuple(sign_accept(KEYS[name], descriptor) for name in names)
-    return Table(descriptor, accepts, tuple((f"{HOST}:{ports[name]}",) for name in names))
+    return Table(descriptor, accepts, tuple((str(address_at(ports[name])),) for name in names))
 
 
 def earlier_results(directory: Path, owner: str, carla_stack: int = 8_400) -> ResultStore:

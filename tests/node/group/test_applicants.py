@@ -1,6 +1,5 @@
 """A real node's lobby and table, and computers that ask or misbehave there (PROTOCOL 15.3)."""
 
-import socket
 from pathlib import Path
 
 import pytest
@@ -24,6 +23,7 @@ from node.replica.membership import Admit, SetLocked
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_accept, sign_join
 from tests.english import english
+from tests.harness.ports import occupy
 from tests.node.group.groups import PARAMS, PLAN, Player, open_place, party, start, together
 from tests.node.group.lobbies import KEYS, RawPeer, visit
 from tests.node.nodes import until
@@ -317,7 +317,7 @@ async def test_host_is_told_of_a_bad_seat_count_a_busy_port_and_a_failed_write(
         for seats in (0, MEMBERS_MAX + 1):
             ann.node.host(ann.config, replace(PLAN, seats=seats))
             assert f"1 to {MEMBERS_MAX} seats, not {seats}" in await ann.error()
-        with socket.create_server(ann.config.listen):
+        async with await occupy(ann.config.listen):
             ann.node.host(ann.config, PLAN)
             assert str(ann.config.listen.port) in await ann.error()
         await trio.Path(ann.data_dir.table_dir(bytes(32)).root.parent).touch()

@@ -193,7 +193,7 @@ async def test_owners_switch_is_stored_and_ends_the_taps_made_before(tmp_path: P
 
 @pytest.mark.parametrize("change", ["hall", "public address", "site"])
 async def test_phones_start_nothing_beyond_a_party_on_the_wifi(tmp_path: Path, change: str) -> None:
-    internet = InternetOptions(enabled=True, relays=("wss://127.0.0.1:9",))
+    internet = InternetOptions(enabled=True, relays=("ws://127.0.0.1:9",))
     async with (
         hosting_lobby(tmp_path, internet if change == "site" else NO_OPTIONS) as host,
         host.socket(KEYS["A"]) as phone,

@@ -37,6 +37,7 @@ from tests.node.group.groups import (
     end_game,
     party,
     player_names,
+    roll,
     start,
     table_of,
     together,
@@ -140,7 +141,8 @@ async def test_continue_after_the_last_hand_is_a_new_match_with_the_buy_in(tmp_p
         rules, first = valid_rules(PARAMS.rules), (await ann.control.view()).match
         await ann.control.submit((Sit(0),))
         while not (old := await ann.control.wait_for_view(lambda v: v.betting or v.ended)).ended:
-            await ann.control.submit(operations_of(("pass 4", "roll"), old, rules))
+            await ann.control.submit(operations_of(("pass 4",), old, rules))
+            await roll(ann)
         await ann.control.call(NextGame())
         await bob.agree()
         new = await together(ann, bob, after=old.chain)

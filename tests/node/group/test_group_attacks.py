@@ -267,6 +267,7 @@ def test_strangers_together_get_a_small_share_of_the_time_for_their_presences() 
     assert trio.run(flood, clock=MockClock(autojump_threshold=0.02)) < 0.2
 
 
+@pytest.mark.real_os("computing takes no simulated time")
 async def test_member_gets_a_small_share_of_the_time_for_its_presences(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, mal = await group.table("Ann", "Mal")

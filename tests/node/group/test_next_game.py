@@ -25,10 +25,11 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, params_of, sign_accept
 from node.storage.watermark import SigningWatermark
+from tests.harness.ports import address_at
 from tests.node.nodes import running_node, table_after
 from tests.node.processes import TIMEOUT_SECONDS
-from tests.node.tables import HOST, make_table
-from transport.base import Address, Counters
+from tests.node.tables import make_table
+from transport.base import Counters
 from transport.endpoint import dial
 
 pytestmark = pytest.mark.slow
@@ -114,6 +115,7 @@ async def test_next_table_of_a_hall_is_a_hall(tmp_path: Path, request_: NextGame
         assert (params_of(table).hall, params_of(await table_after(table, own)).hall) == (0, 1)
 
 
+@pytest.mark.real_os("the screen changes while a worker thread computes")
 async def test_view_says_so_while_the_unusual_rules_of_a_new_game_are_checked(
     tmp_path: Path,
 ) -> None:
@@ -186,7 +188,7 @@ async def test_player_does_not_found_a_table_alone_while_a_new_link_has_brought_
     table, keys, ports = make_table(3, params=encode_params(PARAMS))
     credentials, group = credentials_of(keys[1], table.chain_id), table.descriptor.group
     async with running(tmp_path, table, keys[0]) as node:
-        link = await dial(Address(HOST, ports[0]), credentials, group, bool, Counters())
+        link = await dial(address_at(ports[0]), credentials, group, bool, Counters())
         async with aclosing(link):
             await Control(node).wait_for_view(lambda view: any(view.connections))
             place = await node.place()

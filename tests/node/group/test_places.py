@@ -137,7 +137,8 @@ async def test_only_a_nearby_computer_without_an_old_link_may_ask_uninvited_and_
         (await ann.node.place()).reception.open_to_nearby()
         assert "no longer valid" in await ask("Mal", b"x" * 16)
         assert not await ask("Bob")
-        monkeypatch.setattr("node.group.reception.BROKER_PATH", "tcp")
+        is_loopback = parse_address(invite.addresses[0]).is_loopback
+        monkeypatch.setattr("node.group.reception.BROKER_PATH", "tcp" if is_loopback else "udp")
         assert "no longer valid" in await ask("Far")
 
 

@@ -21,11 +21,10 @@ from node.storage.store import STORE_FILE
 from node.storage.table_file import Table
 from node.terminal.table_text import member_notices
 from node.views.table import TableView
+from tests.harness.ports import address_at
 from tests.node.group.lobbies import visit
 from tests.node.group.stored_groups import GROUP, KEYS, identity, running_group
 from tests.node.nodes import until
-from tests.node.tables import HOST
-from transport.base import Address
 
 pytestmark = pytest.mark.slow
 
@@ -165,7 +164,7 @@ async def test_member_found_at_a_new_address_makes_an_offer_there(
         if company:
             await group.start("Ben", old)
             await wait_for(carla, lambda view: any(view.connections))
-        advertised = Address(HOST, group.ports["Anna"])
+        advertised = address_at(group.ports["Anna"])
         group.nursery.start_soon(carla.runtime.mesh.dial_group_member, identity("Anna"), advertised)
         await wait_for(carla, lambda view: view.offer)
         with pytest.raises(OperatorError, match="that offer has changed"):
@@ -176,17 +175,17 @@ async def test_member_found_at_a_new_address_makes_an_offer_there(
 
 async def test_member_of_this_table_found_at_a_new_address_is_linked_there(tmp_path: Path) -> None:
     async with running_group(tmp_path) as group:
-        table, outdated = group.table("Anna", "Carla"), (f"{HOST}:{group.ports['Ben']}",)
+        table, outdated = group.table("Anna", "Carla"), (str(address_at(group.ports["Ben"])),)
 
         def as_known_to(name: str) -> Table:
-            own = (f"{HOST}:{group.ports[name]}",)
+            own = (str(address_at(group.ports[name])),)
             members = table.descriptor.members
             addresses = tuple(own if member.nickname == name else outdated for member in members)
             return Table(table.descriptor, table.accepts, addresses)
 
         await group.start("Anna", as_known_to("Anna"))
         carla = await group.start("Carla", as_known_to("Carla"))
-        advertised = Address(HOST, group.ports["Anna"])
+        advertised = address_at(group.ports["Anna"])
         group.nursery.start_soon(carla.runtime.mesh.dial_group_member, identity("Anna"), advertised)
         await wait_for(carla, lambda view: view.me >= 0 and not view.offline)
 

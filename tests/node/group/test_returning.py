@@ -44,6 +44,7 @@ from tests.node.group.groups import (
     start,
     table_of,
     together,
+    until_playing,
 )
 from tests.node.nodes import until
 
@@ -78,6 +79,7 @@ async def play_on(*players: Player) -> str:
     for player, view in zip(players, asked, strict=True):
         await player.control.call(NextGame(shown=view.next_game.shown))
     view = await together(*players, after=old)
+    await until_playing(*players)
     await players[0].control.submit(
         (Sit(0),) if not table_of(players[0]).is_seated else (PASS_BET,)
     )

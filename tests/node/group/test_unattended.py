@@ -3,10 +3,10 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from socket import create_server
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
 from node.errors import OperatorError
 from node.game.game_clock import MINUTE_MS
@@ -33,13 +33,14 @@ from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of
 from node.texts import Text
 from node.views.lobby import PhoneStart
-from tests.harness.ports import free_ports
+from tests.harness.ports import free_ports, occupy
 from tests.node.group.desks import CODE, Clerk, Table as DeskTable, signed
-from tests.node.group.groups import party
+from tests.node.group.groups import Player, party
 from tests.node.nodes import until
 from tests.node.processes import read_files
 from tests.node.tables import HOST, LOOPBACK_CONFIG
 from tests.node.web.guest_host import GuestHost, Socket, hosting_lobby
+from transport.base import Address
 
 ANN, BEN, CLEO = (Keys(bytes([number]) * 32) for number in range(3))
 TERMS = Terms("Saturday", encode_params(GameParams(buy_in=777)), 0)
@@ -237,7 +238,9 @@ async def test_every_request_that_would_need_the_owner_is_refused_with_its_reaso
         assert restore["text"]["code"] == "join_name_reserved"
         assert namesake["taken"] == {"name": "Ann", "free_name": "Ann 2", "may_restore": False}
         async with party(tmp_path) as group:
-            dora = await group.player("Dora")
+            dora = Player(tmp_path, group.nursery, "Dora")
+            dora.config = replace(dora.config, listen=LOOPBACK_CONFIG.listen)  # as the server
+            await dora.start()
             dora.node.join(dora.config, parse_invite(host.table.place.link))
             assert "seats only phones" in await dora.error()
         assert (host.table.view().join_requests, host.guests) == ((), ["Ann"])
@@ -380,7 +383,7 @@ async def test_server_takes_only_its_own_port(
     monkeypatch.setattr("node.web.guests.server.PORTS", (busy, free))
     monkeypatch.setattr("node.web.guests.server.ADDRESS_POLL_SECONDS", 1)
     monkeypatch.setattr("node.web.guests.server.PORT_WAIT_SECONDS", 1)
-    with create_server(("", busy)):
+    async with await occupy(Address("0.0.0.0", busy)):
         async with server(tmp_path / "first", public=PUBLIC) as host:
             update_app_settings(host.node.data_dir, guest_port=0)  # As at a first start.
             with pytest.raises(OperatorError, match=f"port {busy}, .* is in use") as refusal:

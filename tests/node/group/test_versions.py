@@ -19,8 +19,9 @@ from node.texts import as_clause
 from node.views.versions import OTHER_RULES_REFUSAL, Version, versions_text
 from node.views.wording import as_sentence
 from tests.english import english
+from tests.harness.ports import free_address
 from tests.node.group.groups import party, start
-from tests.node.group.lobbies import KEYS, LOOPBACK, visit
+from tests.node.group.lobbies import KEYS, visit
 from tests.node.processes import new_data_dir
 from tests.node.runtime.members import FullMember, MemberNode, started, wait_for_view
 from tests.node.tables import make_table
@@ -114,6 +115,7 @@ async def test_other_rules_are_reported_only_for_holders_of_the_invite(
 
 
 @pytest.mark.slow
+@pytest.mark.real_os("a command runs in a thread")
 async def test_join_with_an_invite_for_other_rules_tells_both_the_player_and_the_host(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -126,7 +128,7 @@ async def test_join_with_an_invite_for_other_rules_tells_both_the_player_and_the
     host = replace(credentials_of(KEYS[0]), version=NEWER_RULES)
     listener = LinkListener(host, group, lambda _: True, Counters(), record_request)
     async with trio.open_nursery() as nursery:
-        [address] = await nursery.start(listener.serve, LOOPBACK)
+        [address] = await nursery.start(listener.serve, free_address())
         text = format_invite(Invite(group, host.identity, secret, (str(address),)))
         text = text.replace(INVITE_PREFIX, f"bitcraps{NEWER_RULES[0]}:")
         argv = ["join", "--data", str(new_data_dir(tmp_path / "ben")), text]

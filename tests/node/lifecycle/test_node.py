@@ -1,6 +1,5 @@
 """The life cycle of a node: going Home, failures, the move to the next table, and warnings."""
 
-import socket
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -32,7 +31,7 @@ from node.replica.membership import EndGame, SetLocked
 from node.runtime.events import BlockFinalized, StageChanged
 from node.storage.config import Config, DataDir
 from node.storage.table_file import Table
-from tests.harness.ports import free_ports
+from tests.harness.ports import free_ports, occupy
 from tests.node.group.stored_groups import GROUP, KEYS, earlier_results, group_table
 from tests.node.nodes import solo_node
 from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
@@ -116,7 +115,7 @@ async def test_failed_activity_leads_home_with_its_error_and_can_be_repeated(
     (port,) = free_ports(1)
     async with node_at_home(tmp_path, "Anna") as node:
         table = store_table(node, "Anna", port)
-        with socket.create_server((HOST, port)):
+        async with await occupy(Address(HOST, port)):
             node.resume(config_of("Anna", port), table)
             with pytest.raises(NoTableError, match="not at a table"):
                 await Control(node).view()
@@ -162,8 +161,11 @@ async def test_failed_service_ends_its_activity_but_not_the_node(
 async def test_failed_activity_of_a_node_without_home_is_raised(tmp_path: Path) -> None:
     (port,) = free_ports(1)
     failure = pytest.RaisesExc(OperatorError, match=str(port))
-    with socket.create_server((HOST, port)), pytest.RaisesGroup(failure, flatten_subgroups=True):
-        async with node_at_home(tmp_path, "Anna", has_home=False) as node:
+    with pytest.RaisesGroup(failure, flatten_subgroups=True):
+        async with (
+            await occupy(Address(HOST, port)),
+            node_at_home(tmp_path, "Anna", has_home=False) as node,
+        ):
             node.resume(config_of("Anna", port), store_table(node, "Anna", port))
             await trio.sleep_forever()
 

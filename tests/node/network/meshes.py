@@ -1,4 +1,4 @@
-"""The meshes of a table's members on loopback, and ways to obstruct their paths."""
+"""The meshes of a table's members, and ways to obstruct their paths."""
 
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -17,7 +17,8 @@ from node.network.nat_traversal import NatTraversal
 from node.replica.effects import PeerId
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
-from tests.node.tables import HOST, make_mesh, make_table
+from tests.harness.ports import address_at, on_host_of
+from tests.node.tables import make_mesh, make_table
 from transport.base import Address
 from transport.link import Link
 
@@ -37,7 +38,7 @@ class MeshPeer:
     def __init__(self, table: Table, keys: Keys, index: int, port: int) -> None:
         self.mesh = make_mesh(table, keys, self.wake)
         self.index, self.keys, self.table = index, keys, table
-        self.address = Address(HOST, port)
+        self.address = address_at(port)
         self.frames: list[tuple[int, bytes]] = []
         self.changes: list[tuple[int, bool]] = []
         self.is_reading = True
@@ -94,7 +95,7 @@ class MeshPeer:
     async def run(
         self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
     ) -> None:
-        with self.scope:
+        with self.scope, on_host_of(self.address.port):
             async with trio.open_nursery() as nursery:
                 task_status.started(await nursery.start(self.mesh.run, self.address))
 

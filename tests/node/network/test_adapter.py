@@ -13,7 +13,7 @@ from tests.node.group.groups import party
 from transport.ble.gatt import CONNECTIONS_MAX
 from transport.features import HAS_BLUEZ
 
-pytestmark = pytest.mark.extended
+pytestmark = [pytest.mark.extended, pytest.mark.real_os("the adapter runs in a thread")]
 
 ROOT = Path(__file__).parents[3]
 

@@ -63,6 +63,7 @@ def test_two_members_behind_symmetric_nats_connect_through_a_forwarder() -> None
 
 
 @pytest.mark.slow
+@pytest.mark.real_os("only on loopback is TCP dialed first")
 async def test_hole_punching_works_when_both_members_reach_the_third_by_tcp(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -81,6 +82,7 @@ async def test_hole_punching_works_when_both_members_reach_the_third_by_tcp(
             assert peer.mesh.nat.observed_addresses == (peer.address,)
 
 
+@pytest.mark.real_os("only on loopback is TCP dialed first")
 async def test_address_discovery_prefers_peers_linked_by_udp_over_tcp(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -121,6 +123,7 @@ async def test_address_discovery_runs_on_each_new_link_until_a_public_address_is
 
 
 @pytest.mark.slow
+@pytest.mark.real_os("the victim is a real UDP socket")
 async def test_forged_observed_addresses_cannot_amplify_traffic_to_a_victim(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -29,6 +29,7 @@ from tests.node.network.meshes import (
     running_meshes,
     set_delays,
 )
+from tests.node.nodes import until
 from tests.node.tables import HOST, make_mesh, make_table
 from transport import link as link_module
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused, PathInfo
@@ -69,8 +70,7 @@ async def wait_for_close(link: Link) -> LinkFault:
 
 
 async def wait_for_fault(peer: MeshPeer, fault: LinkFault) -> None:
-    while not peer.mesh.counters.faults[fault]:
-        await trio.testing.wait_all_tasks_blocked(0.01)
+    await until(lambda: peer.mesh.counters.faults[fault] > 0)
 
 
 async def test_all_members_connect_to_each_other_and_frames_arrive_in_order() -> None:
@@ -104,6 +104,7 @@ async def test_closed_link_is_redialed_and_both_ends_report_the_changes() -> Non
 
 
 @pytest.mark.posix("needs a closed port to refuse at once, but Windows retries the connection")
+@pytest.mark.real_os("only a real closed port refuses at once")
 async def test_addresses_are_tried_in_turn_and_the_working_one_is_dialed_first_next_time(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -155,9 +156,11 @@ async def test_peer_with_greater_key_dials_at_once_if_only_the_other_has_a_publi
     async with running_meshes(2, start=[]) as (peers, nursery):
         first, second = in_dial_order(*peers)
         first.set_addresses(second, f"{HOST}:9")  # a non-public address on which nothing listens
-        # A hostname counts as public.
-        second.set_addresses(first, f"localhost:{first.address.port}")
-        await nursery.start(first.run)
+        # A hostname counts as public, and both peers run on this host.
+        for peer in peers:
+            peer.address = Address(HOST, 0)
+        (address,) = await nursery.start(first.run)
+        second.set_addresses(first, f"localhost:{address.port}")
         await nursery.start(second.run)
         await first.until_up(second.index)
 
@@ -173,8 +176,7 @@ async def test_peer_with_smaller_key_redials_after_an_accepted_link_closes(
         # This link is up before the peer's own dial succeeds.
         accepted = await connect(second.keys, first)
         await first.until_up(second.index)
-        while not unlinked_event.statistics().tasks_waiting:
-            await trio.testing.wait_all_tasks_blocked(0.01)
+        await until(lambda: unlinked_event.statistics().tasks_waiting > 0)
         await nursery.start(second.run)
         await accepted.aclose()
         await second.until_up(first.index)
@@ -197,7 +199,7 @@ async def test_simultaneous_dials_result_in_one_link(monkeypatch: pytest.MonkeyP
 async def wait_for_shared_connection(first: MeshPeer, second: MeshPeer) -> None:
     """Wait until both peers use the same connection for their link."""
     while True:
-        await trio.testing.wait_all_tasks_blocked(0.01)
+        await trio.sleep(0.01)
         channels = [peer.mesh._peers[1 - peer.index].channel for peer in (first, second)]
         carriers: list[Any] = [channel.link._carrier for channel in channels if channel]
         identifiers = [connection_ids(carrier._stream) for carrier in carriers]
@@ -396,7 +398,7 @@ async def test_no_frames_are_lost_when_reading_pauses_for_a_full_inbox() -> None
         while len(received) < len(frames):
             batch = peer.mesh.take(100)
             received += [frame for _, frame in batch]
-            await trio.testing.wait_all_tasks_blocked(0.001)
+            await trio.sleep(0.001)
         assert received == frames
 
 
@@ -414,6 +416,7 @@ async def test_inbox_holds_at_most_two_frames_of_the_maximum_size() -> None:
 
 
 @pytest.mark.slow
+@pytest.mark.real_os("the buffers of real sockets fill up")
 async def test_peer_that_does_not_read_fills_only_its_own_send_queue() -> None:
     async with running_meshes(3, start=[0, 1]) as (peers, _nursery):
         peer, reader, _ = peers

@@ -42,6 +42,7 @@ def test_member_cannot_report_another_public_host_than_stun() -> None:
     assert credible_addresses([], reports) == reports
 
 
+@pytest.mark.real_os("the server is a real UDP socket")
 async def test_many_discoveries_at_once_send_one_query_to_a_stun_server() -> None:
     async with running_meshes(1) as ((anna,), _):
         with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as server:

@@ -22,6 +22,8 @@ from tests.node.network.upnp_router import (
 )
 from transport.base import Address
 
+pytestmark = pytest.mark.real_os("the router is found by multicast")
+
 ROOT = Path(__file__).parents[3]
 
 

@@ -19,8 +19,8 @@ from node.recording.entries import InputKind, RunStart
 from node.recording.ring_buffer import RING_DIR, read_entries, ring_files
 from node.replica import replica as replica_module
 from tests.node.recording.harness import replay_inputs
-from tests.node.restartable_nodes import RestartableNode, at_height, fill_blocks, play
-from tests.node.tables import HOST
+from tests.node.restartable_nodes import RestartableNode, at_height, fill_blocks, four_nodes, play
+from transport.base import parse_address
 
 SNAPSHOT_INTERVAL = 12
 
@@ -37,7 +37,7 @@ async def test_replay_sends_the_frames_that_peers_recorded_as_received(
 ) -> None:
     monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", SNAPSHOT_INTERVAL)
     monkeypatch.setattr(ring, "RUN_BYTES_MAX", 20_000)
-    nodes = [RestartableNode(tmp_path, index) for index in range(4)]
+    nodes = four_nodes(tmp_path)
     with trio.fail_after(60):
         async with trio.open_nursery() as nursery:
             meshes = [
@@ -68,7 +68,8 @@ async def test_replay_sends_the_frames_that_peers_recorded_as_received(
             [Recording(source.data_dir, force_replay=True)]
         )
         # No addresses are recorded.
-        assert not any(HOST.encode() in file.read_bytes() for file in source.files)
+        hosts = [parse_address(address).host.encode() for (address,) in node.table.addresses]
+        assert not any(host in file.read_bytes() for file in source.files for host in hosts)
     sent: defaultdict[tuple[int, int], list[bytes]] = defaultdict(list)
     received: defaultdict[tuple[int, int], list[bytes]] = defaultdict(list)
     for me, node in enumerate(nodes):
@@ -93,7 +94,7 @@ async def test_replay_sends_the_frames_that_peers_recorded_as_received(
 async def test_link_down_and_up_in_one_event_loop_turn_are_recorded_in_order(
     tmp_path: Path,
 ) -> None:
-    node = RestartableNode(tmp_path, 0)
+    node, *_ = four_nodes(tmp_path)
     async with trio.open_nursery() as nursery:
         mesh = (await (await nursery.start(node.run)).at_table()).runtime.mesh
         for up in (True, False, True):  # A node sees this sequence when it wakes from sleep.

@@ -1,4 +1,4 @@
-"""Real runtimes on loopback, whose replicas and journals are fake."""
+"""Real runtimes, whose replicas and journals are fake."""
 
 import contextlib
 from collections.abc import AsyncIterator, Sequence
@@ -11,8 +11,9 @@ from node.network.mesh import LinkSetup
 from node.replica.replica import Replica
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.keystore import credentials_of
+from tests.harness.ports import address_at, on_host_of
 from tests.node.fake_replicas import AnyReplica, ListJournal
-from tests.node.tables import HOST, TableSetup, make_table
+from tests.node.tables import TableSetup, make_table
 from transport.base import Address
 
 
@@ -35,7 +36,7 @@ def make_runtime(
         LinkSetup(credentials_of(keys[me])),
         wall_ms=lambda: 7,
     )
-    return runtime, Address(HOST, ports[me])
+    return runtime, address_at(ports[me])
 
 
 @contextlib.asynccontextmanager
@@ -46,7 +47,8 @@ async def running_table(machines: Sequence[AnyReplica]) -> AsyncIterator[list[Pr
     with trio.fail_after(20):
         async with trio.open_nursery() as nursery:
             for runtime, address in pairs:
-                await nursery.start(runtime.run, address)
+                with on_host_of(address.port):
+                    await nursery.start(runtime.run, address)
             for runtime, _ in pairs:
                 await wait_until_connected(runtime)
             yield [runtime for runtime, _ in pairs]
@@ -60,5 +62,6 @@ async def wait_until_connected(runtime: ProtocolRuntime) -> None:
 
 
 async def wait_until_idle() -> None:
-    """Wait until all other tasks are blocked on I/O or timers."""
+    """Wait until all other tasks are blocked, after a moment for the frames in transit."""
+    await trio.sleep(0.01)
     await trio.testing.wait_all_tasks_blocked(0.02)

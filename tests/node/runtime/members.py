@@ -1,4 +1,4 @@
-"""The members of a table on loopback, as bare runtimes or as full nodes."""
+"""The members of a table, as bare runtimes or as full nodes."""
 
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -25,8 +25,9 @@ from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
 from node.views.table import TableView
 from tests.harness import runtimes
+from tests.harness.ports import address_at, on_host_of
 from tests.node.nodes import running_node
-from tests.node.tables import HOST, make_table
+from tests.node.tables import make_table
 from transport.base import Address
 
 PARAMS = GameParams(betting_min_ms=0, kb_per_minute=KB_PER_MINUTE_MAX)
@@ -42,7 +43,7 @@ class MemberNode:
         self.data_dir = root / str(index)
         self.data_dir.mkdir()
         self.table, self.keys, self.index = table, keys[index], index
-        self.address = Address(HOST, ports[index])
+        self.address = address_at(ports[index])
         self.clock_ahead_ms = 0
         self.credentials = credentials_of(self.keys)
         self.local_links: LocalLinkProvider | None = None
@@ -66,7 +67,8 @@ class MemberNode:
                 replica, journal, self.table, LinkSetup(self.credentials, self.local_links),
                 wall_ms=lambda: wall_clock_ms() + self.clock_ahead_ms,
             )  # fmt: skip
-            await self._runtime.run(self.address, task_status)
+            with on_host_of(self.address.port):
+                await self._runtime.run(self.address, task_status)
         finally:
             journal.close()
 

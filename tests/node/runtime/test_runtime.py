@@ -32,12 +32,13 @@ from node.runtime.reporting import collect_statistics, node_status
 from node.runtime.runtime import BATCH_FRAMES_MAX, ProtocolRuntime
 from node.runtime.statistics import RuntimeCounters
 from node.storage.keystore import credentials_of
+from tests.harness.ports import on_host_of
 from tests.node.fake_replicas import AnyReplica, FailingJournal, ListJournal, ScriptedReplica
 from tests.node.runtime.fake_tables import (
     make_runtime,
     wait_until_idle,
 )
-from tests.node.tables import HOST, make_table
+from tests.node.tables import make_table
 from transport.base import Address, Counters
 from transport.endpoint import dial
 from transport.link import Link
@@ -55,7 +56,8 @@ async def running(machine: AnyReplica, **kwargs: Any) -> AsyncIterator[ProtocolR
     runtime, address = make_runtime(machine, **kwargs)
     with trio.fail_after(10):
         async with trio.open_nursery() as nursery:
-            await nursery.start(runtime.run, address)
+            with on_host_of(address.port):
+                await nursery.start(runtime.run, address)
             yield runtime
             nursery.cancel_scope.cancel()
 
@@ -105,7 +107,7 @@ async def connect_as_peer(runtime: ProtocolRuntime) -> Link:
     """Open a raw link to the runtime of a two-member table, as the other member."""
     peer_keys = make_table(2, ports=[1, 2])[1][1]
     return await dial(
-        Address(HOST, runtime.bound_addresses[0].port),
+        runtime.bound_addresses[0],
         credentials_of(peer_keys, runtime.table.chain_id),
         runtime.table.descriptor.group,
         lambda _: True,
@@ -184,7 +186,10 @@ async def test_records_of_one_step_are_stored_in_one_commit_before_later_frames_
     async with running(machine, size=2, journal=journal) as runtime:
         link = await connect_as_peer(runtime)
         await link.send([b"go"])
-        assert await link.receive() == [b"before", b"x"]
+        frames = await link.receive()
+        if len(frames) < 2:  # The two writes may arrive separately.
+            frames += await link.receive()
+        assert frames == [b"before", b"x"]
         assert collect_statistics(runtime).writes == 2, (
             "the first frame is sent without waiting for the commit"
         )
