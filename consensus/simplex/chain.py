@@ -223,6 +223,10 @@ class Chain:
         parent = self._executed[block.parent]
         if header.height != parent.height + 1 or header.parent_view != parent.view:
             return "height or parent view is wrong"
+        if header.view <= parent.view:
+            return f"view {header.view} is not after its parent's {parent.view}"
+        if header.time_ms <= parent.time_ms:
+            return f"time {header.time_ms} is not after its parent's {parent.time_ms}"
         if problem := self._app.execute(block.hash, header, block.body):
             return problem
         self._mark_executed(block)

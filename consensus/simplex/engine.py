@@ -531,24 +531,38 @@ class Engine:
             self._missing = missing, final
 
     def _apply(self, path: list[Block]) -> None:
-        for count, block in enumerate(path, 1):
-            if not self._execute_certified([block]):
+        for index, block in enumerate(path):
+            is_seal = block.header.flags == BlockFlag.SEAL
+            # Other nodes need the tail blocks to find a seal, and to verify that it is final.
+            blocks = path[index:] if is_seal else [block]
+            if any(map(self._contradicts_finalization, blocks)):
+                self._halt(f"block {block.header.height} does not match its finalization")
+                return
+            if not self._execute_certified(blocks):
                 return
             self._commit(block)
-            if block.header.flags == BlockFlag.SEAL:
+            if is_seal:
                 self.sealed = self._views.finalization or self._views.pending_finalization
                 self.is_over = True
-                # A node that is behind finds the seal by fetching the tail blocks.
-                self._records += [tail.to_record() for tail in path[count:] if not tail.logged]
                 return
+
+    def _contradicts_finalization(self, block: Block) -> bool:
+        """Return True if a finalization has only one of a final block's view and hash."""
+        view_state = self._views.get(block.header.view)
+        held = view_state and view_state.finalization, self._views.pending_finalization
+        return any(
+            (finalization.view == block.header.view) != (finalization.digest == block.hash)
+            for finalization in held
+            if finalization
+        )
 
     def _execute(self, block: Block) -> str:
         """Execute a block and log it if it is valid. Return an error message or "".
 
         Every executed block is thus in the journal, and can be loaded again if it is evicted from
-        memory.
+        memory. A certificate replaces no check, because its signer may have been a sole validator.
         """
-        problem = self._chain.execute(block)
+        problem = self._check_header(block.header) or self._chain.execute(block)
         if not problem and not block.logged:
             self._records.append(block.to_record())
         return problem
@@ -660,11 +674,8 @@ class Engine:
         """True unless the current view's leader is known to be faulty."""
         return self._views.is_trusted(self._validators.leader(self._views.view))
 
-    def _check_proposal(self, header: Header, body: Body) -> str:
-        """R2: check a proposal without executing it.
-
-        Return an error message, or "" if it passes.
-        """
+    def _check_header(self, header: Header) -> str:
+        """R2: return why a header does not belong to this epoch, or ""."""
         if (
             header.chain_id != self._vote_verifier.chain_id
             or header.epoch != self._vote_verifier.epoch
@@ -672,6 +683,15 @@ class Engine:
             return "wrong chain or epoch"
         if header.proposer != self._validators.leader(header.view):
             return "proposer is not the leader"
+        return ""
+
+    def _check_proposal(self, header: Header, body: Body) -> str:
+        """R2: check a proposal without executing it.
+
+        Return an error message, or "" if it passes.
+        """
+        if problem := self._check_header(header):
+            return problem
         size = sum(map(len, body.system + body.actions))
         if size > BODY_BYTES_MAX:
             return f"{size} bytes of items; the limit is {BODY_BYTES_MAX}"
@@ -695,8 +715,6 @@ class Engine:
         if parent is None or self._unsettled is not None:
             return None
         time_ms = block.header.time_ms
-        if time_ms <= parent.time_ms:
-            return f"time {time_ms} is not after its parent's {parent.time_ms}"
         early_ms = time_ms - self.timing.latest_clock(self._now) - CLOCK_LEAD_MS_MAX
         # The earliest possible time is never early, or a parent from the future would stop voting.
         if early_ms > 0 and time_ms > parent.time_ms + 1:

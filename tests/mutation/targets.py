@@ -387,10 +387,6 @@ REASONS: Mapping[str, str] = {
         "consensus/simplex/engine.py Engine._recheck_signing_floor: "
         "guard.journal_is_complete and (not unknown_votes)"
     ): ("an optimization: if no vote may have been lost, there is nothing to recheck"),
-    (
-        "consensus/simplex/engine.py Engine._check_proposal: "
-        "header.epoch != self._vote_verifier.epoch"
-    ): ("proposals from other epochs are dropped earlier"),
     "consensus/protocol/messages.py parse_frame: record is None": (
         "a frame type without a schema also fails to parse"
     ),

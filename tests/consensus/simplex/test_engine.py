@@ -795,6 +795,54 @@ def test_certified_block_that_fails_to_execute_halts_the_node(fetched: bool) -> 
     assert harness.sent_votes() == []
 
 
+HEADER_DEFECTS: dict[str, tuple[dict[str, object], str]] = {
+    "earlier time": ({"time_ms": WALL_MS}, "is not after its parent's"),
+    "earlier view": ({"view": 2}, "view 2 is not after its parent's"),
+    "chain": ({"chain_id": bytes(32)}, "wrong chain or epoch"),
+    "epoch": ({"epoch": 1}, "wrong chain or epoch"),
+    "proposer": ({"proposer": 4}, "proposer is not the leader"),
+}
+
+
+@pytest.mark.parametrize("first_flags", [BlockFlag.PLAIN, BlockFlag.SEAL])
+@pytest.mark.parametrize("defect", HEADER_DEFECTS)
+def test_finalized_block_with_an_invalid_header_halts_the_node(
+    defect: str, first_flags: BlockFlag
+) -> None:
+    """A sole validator can finalize any header, and then hand its table over to this node."""
+    harness, (fields, error) = EngineHarness(), HEADER_DEFECTS[defect]
+    flags = BlockFlag.TAIL if first_flags == BlockFlag.SEAL else BlockFlag.PLAIN
+    first = harness.make_block(5, flags=first_flags)
+    invalid = harness.make_block(6, first, (), flags=flags).with_header(**fields)
+    invalid.cumulative_actions = first.cumulative_actions
+    last = harness.make_block(7, invalid, (), flags=flags)
+    harness.receive_certificate(harness.make_certificate(FINALIZE, 7, last.hash))
+    serve_block_requests(harness, [first, invalid, last])
+    assert error in harness.engine.halted
+    assert (harness.engine.final.height, harness.engine.sealed) == (int(not first_flags), None)
+
+
+def test_seal_whose_finalization_names_another_view_halts_the_node() -> None:
+    """The node could not prove the change of epoch to anybody."""
+    harness = EngineHarness()
+    seal = harness.make_block(1, flags=BlockFlag.SEAL)
+    harness.receive_certificate(harness.make_certificate(FINALIZE, 2, seal.hash))
+    assert serve_block_requests(harness, [seal]) == []
+    assert "does not match its finalization" in harness.engine.halted
+
+
+def test_seal_whose_view_has_the_finalization_of_another_block_halts_the_node() -> None:
+    harness = EngineHarness()
+    seal = harness.make_block(1, flags=BlockFlag.SEAL)
+    tail = harness.make_block(2, seal, (), flags=BlockFlag.TAIL)
+    for block, digest in (seal, bytes(range(32))), (tail, tail.hash):
+        harness.receive_proposal(block)
+        harness.receive_certificate(harness.make_certificate(FINALIZE, block.header.view, digest))
+    harness.advance()
+    assert harness.engine.sealed is None
+    assert "does not match its finalization" in harness.engine.halted
+
+
 def test_invalid_block_that_arrives_with_its_notarization_gets_no_finalize_vote() -> None:
     """The node has not voted to nullify this view, so only the failed execution stops its vote."""
     harness = EngineHarness()
