@@ -43,7 +43,8 @@ class Handover:
         house: The validator's member slot.
         victim: The follower's member slot.
         accomplice: A key that the house has made up.
-        flags: The flags in the block's header.
+        height: The height in the block's header.
+        flags: The flags in that header.
         next_keys: The validators that the epoch change proof lists.
     """
 
@@ -56,6 +57,7 @@ class Handover:
     membership: Membership
     beacon: BeaconState
     next_keys: tuple[bytes, ...]
+    height: int
     flags: BlockFlag = BlockFlag.SEAL
     closed: dict[int, tuple[int, ...]] = field(default_factory=dict)
 
@@ -78,7 +80,8 @@ class Handover:
         membership.seal(position.time_ms)
         beacon = BeaconState.genesis(context.beacon_context(membership))
         keys = beacon.context.validators.keys
-        return cls(context, house, victim, accomplice, position, game, membership, beacon, keys)
+        parts = position, game, membership, beacon
+        return cls(context, house, victim, accomplice, *parts, keys, position.height)
 
     def state(self) -> ChainState:
         """Return the state that the parts make up."""
@@ -106,6 +109,11 @@ class Handover:
         return (
             replace(keys, dealing_key=key) if is_dealing_key else replace(keys, consensus_key=key)
         )
+
+    def skip_to(self, height: int) -> None:
+        """Give the block and its state another height, without any time passing."""
+        self.position = replace(self.position, height=height)
+        self.height = self.game.height = height
 
     def undo_seal(self) -> None:
         """Make the block an ordinary one, in which the house still has its earlier keys."""

@@ -72,10 +72,10 @@ class FalseHistory:
         position = handover.position
         forge(handover)
         state = handover.state()
-        result = BlockResult(position.height, position.time_ms, (), (), (), handover.next_keys)
+        result = BlockResult(handover.height, position.time_ms, (), (), (), handover.next_keys)
         self._header = header = Header(
             version=1, chain_id=cluster.chain_id, epoch=true.membership.epoch, view=position.view,
-            height=position.height, time_ms=position.time_ms, parent_view=position.view - 1,
+            height=handover.height, time_ms=position.time_ms, parent_view=position.view - 1,
             parent_hash=digest("false", b"parent"), proposer=0, flags=handover.flags,
             body_hash=body_hash(_EMPTY_BODY), state_root=state.root,
             receipts_root=receipts_root(result),

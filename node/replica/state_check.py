@@ -7,8 +7,9 @@ therefore give its makers no more power over later play than valid blocks would 
 What an epoch discards at its end, such as dice secrets and approvals, is checked only in the state
 after that end. Any later state of an epoch is certified by validators who began with that one.
 
-Every state that valid blocks produce passes all checks. Each function returns what is false about
-the state, or "".
+Every state that valid blocks produce passes all checks, also if they begin at a forged state that
+has passed. Honest computers would otherwise be blamed for it later. Each function returns what is
+false about the state, or "".
 """
 
 from collections.abc import Iterator, Sequence
@@ -18,7 +19,7 @@ from msgspec.structs import replace
 from consensus.beacon.state import UNUSED_BATCHES_MAX, BeaconState
 from consensus.crypto.signing import Verify, is_acceptable_key, key_id
 from consensus.light_client import TrustedEpoch
-from consensus.protocol.messages import ACTION_BYTES_MAX, BLOCK_TIME_MS_MAX, BlockFlag, Header
+from consensus.protocol.messages import ACTION_BYTES_MAX, BlockFlag, Header
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, JoinRule
 from node.game.players import BURST_ALLOWANCE_MS, action_cost_ms
 from node.game.rules import ordinal
@@ -43,8 +44,8 @@ from node.replica.mempool import ACTIONS_AHEAD_MAX, OPERATIONS_PER_ACTION_MAX
 from node.replica.names import validate_name
 from node.replica.state import BlockPosition, ChainState
 
-HEIGHT_MAX = BLOCK_TIME_MS_MAX
-"""No chain gets this long, because each block takes at least a millisecond of block time."""
+MOVES_MAX = 2**32
+"""More moves than any game has. A move adds to the height, but unlike a block it takes no time."""
 
 
 def check_certified(
@@ -126,8 +127,8 @@ def _check_nothing_is_pending(state: ChainState) -> str:
 
 def _check_contents(state: ChainState) -> str:
     """Check what holds for every state."""
-    if state.height > HEIGHT_MAX:
-        return f"height {state.height} is above the limit of {HEIGHT_MAX}"
+    if state.height > state.time_ms + MOVES_MAX:
+        return f"height {state.height} means more than one block in each millisecond"
     if (state.game.height, state.game.time_ms) != (state.height, state.time_ms):
         return "the game is at another height or time than its block"
     return next(_problems_of(state), "")

@@ -14,6 +14,7 @@ from consensus.encoding import INT_MAX, DecodeError, digest, encode
 from consensus.light_client import FinalHeader
 from consensus.protocol.effects import Halt
 from consensus.protocol.messages import (
+    BLOCK_TIME_MS_MAX,
     Anchor,
     BlockFlag,
     FrameType,
@@ -56,7 +57,7 @@ from node.replica.membership import (
 )
 from node.replica.replica import Replica
 from node.replica.state import ChainState, receipts_root
-from node.replica.state_check import check_descent
+from node.replica.state_check import MOVES_MAX, check_descent
 from node.replica.state_sync import ServedState
 from tests.harness.craps_cluster import CRAPS, SCRIPTED_PARAMS, CrapsCluster, wait
 
@@ -474,9 +475,19 @@ def test_ordinary_state_without_a_false_part_is_adopted() -> None:
     assert halt_reason(mid_epoch(lambda _handover: None)) == ""
 
 
-def test_node_halts_at_a_height_beyond_the_limit(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(state_check, "HEIGHT_MAX", state_sync.SYNC_LAG_BLOCKS)
-    assert "is above the limit" in halt_reason(lambda _handover: None)
+def test_node_halts_at_a_height_that_its_block_time_does_not_allow() -> None:
+    assert "more than one block" in halt_reason(lambda h: h.skip_to(BLOCK_TIME_MS_MAX))
+
+
+def test_honest_block_passes_the_checks_after_the_greatest_height_that_is_adopted() -> None:
+    """The house could otherwise make all later results and checkpoints look false."""
+    table = house_table()
+    history = FalseHistory(table, ANNA, lambda h: h.skip_to(h.position.time_ms + MOVES_MAX))
+    assert (offer(table, history), table.state_synced) == ("", [ANNA])
+    execution = table.replicas[ANNA]._epoch.execution
+    execution.build(execution.base, execution.final.height + 1, execution.final.time_ms + 1, 1)
+    assert execution._built is not None
+    assert state_check._check_contents(execution._built[1]) == ""
 
 
 def test_later_state_keeps_the_members_removals_and_convictions_of_a_known_one() -> None:
