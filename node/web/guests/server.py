@@ -319,13 +319,12 @@ class GuestServer(BaseServer):
         """
         saved, options = load_app_settings(self._node.data_dir), self._node.options
         fixed = saved.guest_port if options.public.url else 0
-        hint = "stop that program"
         if options.unattended is not None:
             fixed = options.unattended.guest_port or saved.guest_port or PORTS[0]
-            hint += ", or name another port with --guest-port"
         if fixed:
-            is_local = not self._group.public_url
-            self._listeners = await _wait_for_port(fixed, is_local=is_local, hint=hint)
+            self._listeners = await _wait_for_port(
+                fixed, is_local=not self._group.public_url, is_server=options.unattended is not None
+            )
             self._port = fixed
             update_app_settings(self._node.data_dir, guest_port=fixed)
             return
@@ -499,7 +498,7 @@ async def _listen(port: int) -> list[trio.SocketListener]:
 
 
 async def _wait_for_port(
-    port: int, *, is_local: bool = False, hint: str = ""
+    port: int, *, is_local: bool = False, is_server: bool = False
 ) -> list[trio.SocketListener]:
     """Listen on exactly this port. Raises `OperatorError` after `PORT_WAIT_SECONDS`."""
     for _ in range(PORT_WAIT_SECONDS // ADDRESS_POLL_SECONDS):
@@ -507,7 +506,12 @@ async def _wait_for_port(
             return listeners
         await trio.sleep(ADDRESS_POLL_SECONDS)
     role = "which the phones' link names" if is_local else "to which the proxy forwards"
-    raise OperatorError(f"port {port}, {role}, is in use by another program", hint=hint)
+    raise OperatorError(
+        f"port {port}, {role}, is in use by another program",
+        hint="stop that program, or name another port with --guest-port"
+        if is_server
+        else "stop that program",
+    )
 
 
 def _require_game(app: AppState) -> None:
