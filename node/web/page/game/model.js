@@ -62,6 +62,7 @@ export function buildGame(state) {
     boughtIn: me?.bought_in ?? 0,
     isMember: view.me >= 0,
     isSeated: Boolean(me?.seated),
+    isBeingSeated: view.next_game.is_seating && !me?.seated,
     isReady: Boolean(me?.ready || me?.stays_ready),
     staysReady: Boolean(me?.stays_ready),
     sitsOut: Boolean(me?.sits_out),
@@ -80,8 +81,8 @@ export function buildGame(state) {
     playerCount: isCrowd ? totals.players : members.filter((member) => !member.is_table).length,
     areOthersReady: !awaitsTimer && totals.betting <= Number(Boolean(me?.seated && !me.ready)),
     waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
-    // The owner is told more, in the question whether to continue.
     isHalted: isOwner && Boolean(view.halt_text),
+    // The owner is told more, in the question whether to continue.
     isCutOff: state.service === "cut_off" && !view.ended && !(isOwner && hasControls),
     isLeftBehind:
       isOwner && hasControls && (Boolean(view.offer) || view.next_game.declined.length > 0),

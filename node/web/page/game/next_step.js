@@ -61,6 +61,7 @@ export function nextStep(game, ui) {
   if (game.waitingFor.length) return ["paused", { name: formatNames(game.waitingFor) }];
   if (game.rolling) return ["rolling"];
   if (game.view.paused_by && game.mayModerate) return ["resume"];
+  if (game.isBeingSeated) return ["seating"];
   if (!game.isSeated) return ["sit", { caption: stackText(game) }];
   return bettingStep(game, ui);
 }

@@ -245,6 +245,7 @@ function noticeKey(game) {
   if (game.waitingFor.length && isConnecting) return "continuing";
   if (isHeldUp(game)) return game.isCutOff ? "cutOff" : "paused";
   if (game.view.dice_text && !game.isSeated && !isBigScreen) return "severalDice";
+  if (game.isBeingSeated) return "seating";
   if (game.view.session < 0) return "empty";
   if (game.rolling) return "";
   if (game.view.paused) return game.view.paused_by ? "pausedByPlayer" : "pausedIdle";
