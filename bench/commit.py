@@ -31,6 +31,7 @@ from bench.clients import merge_results
 from bench.commit_workloads import WORKLOADS
 from bench.measures import medians, probe_fsync_ms, probe_verify_per_s, rounded
 from bench.processes import ROOT, Processes, free_ports, run_workers
+from bench.targets import Target, exit_if_missed
 
 LOAD_GENERATOR = ("bench/clients.py", "bench/commit_load.py", "bench/commit_workloads.py")
 PYSYNCOBJ_NODES = 3
@@ -48,6 +49,14 @@ OPEN_LOOP_FRACTIONS = {"half": 0.5, "nine_tenths": 0.9}
 SUMMARY_FIELDS = ("ops_per_s", "p50_ms", "p99_ms")
 WARMUP_SECONDS = 1.0
 """Load runs this long before each measurement, so that links, caches and batches are stable."""
+SINGLE_BETS = {"nodes": 4, "clients": 1, "rate": 5}
+"""The options with which each bet gets its own block. `BET_COSTS_MAX` applies only to them."""
+BET_COSTS_MAX = {"frames_per_op": 32, "commits_per_op": 13, "signatures_per_op": 32}
+"""The frames, syncs and signature operations that four nodes together may spend on a single bet.
+
+They need about 30, 12 and 30. A node syncs for its two votes and for the final block, and a busy
+node combines some of these. One more of a kind at each idle node exceeds its limit.
+"""
 
 
 def distribute_clients(clients: int, nodes: int) -> list[int]:
@@ -153,7 +162,7 @@ def _sum(node_results: Sequence[dict[str, Any]], name: str) -> float:
     return sum(float(node[name]) for node in node_results)
 
 
-def measure(arguments: argparse.Namespace) -> dict[str, object]:
+def measure(arguments: argparse.Namespace) -> dict[str, Any]:
     """Run the measurements selected by `arguments` and return the JSON result."""
     runs: dict[str, list[dict[str, float]]] = defaultdict(list)
     with ExitStack() as cleanup:
@@ -208,6 +217,14 @@ def measure(arguments: argparse.Namespace) -> dict[str, object]:
             for name in PYSYNCOBJ_VARIANTS
         ]
     return result
+
+
+def find_targets(arguments: argparse.Namespace, result: dict[str, Any]) -> list[Target]:
+    """Return the targets of a run. They limit counts, because times vary too much between runs."""
+    limits = {"refused": 0}
+    if all(getattr(arguments, name) == value for name, value in SINGLE_BETS.items()):
+        limits |= BET_COSTS_MAX
+    return [Target(name, result[name], limit) for name, limit in limits.items()]
 
 
 def format_results(result: dict[str, Any]) -> str:
@@ -306,6 +323,7 @@ def main() -> None:
     arguments = parse_arguments()
     result = measure(arguments)
     print(json.dumps(result, indent=2) if arguments.json else format_results(result))
+    exit_if_missed(*find_targets(arguments, result))
 
 
 if __name__ == "__main__":

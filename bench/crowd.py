@@ -110,11 +110,10 @@ def main() -> None:
             add_lan()
             gc.set_threshold(1_000_000)  # A collection would stop all phones at once.
             root = options.dir or Path(directory)
-            if options.bare:
-                trio.run(crowd_rolls.measure, root, options)
-            else:
-                measure = crowd_cluster.measure if options.balancer else crowd_match.measure
-                exit_if_missed(*trio.run(measure, root, options))
+            measure = crowd_cluster.measure if options.balancer else crowd_match.measure
+            exit_if_missed(
+                *trio.run(crowd_rolls.measure if options.bare else measure, root, options)
+            )
             return
         python = f"{platform.python_implementation()} {platform.python_version()}"
         report("setup", python=python, guests=options.guests, computers=options.computers)

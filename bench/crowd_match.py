@@ -51,6 +51,8 @@ SEATED_SECONDS_MAX, SEATED_GUESTS_MAX = 120, 3_000
 NO_LOSSES = dict.fromkeys(
     ("user_has_to_reload", "taps_lost", "proofs_missing", "bets_lost_or_doubled"), 0
 )
+PLAY_LIMITS = {"kb_per_phone_and_roll": 50, "sockets_cut": 0}
+"""The targets of undisturbed play, in a crowd of any size."""
 
 
 class App(Computer):
@@ -245,6 +247,7 @@ class Match:
                 rolls=rolls, taps=len(taps), kb_per_phone_and_roll=received / rolls / 1_000
             )
             results.update(tap_p50_s=quantile(taps, 500), tap_p99_s=quantile(taps, 990))
+        self._check(results, **PLAY_LIMITS)
 
     async def end(self) -> None:
         """End the match unless it is over, and wait until every phone has the podium."""

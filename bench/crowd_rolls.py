@@ -16,9 +16,11 @@ from pathlib import Path
 
 import trio
 
+from bench.crowd_match import NO_LOSSES, PLAY_LIMITS
 from bench.crowd_nodes import TIMEOUT_SECONDS, Computer, phone_address, report
 from bench.measures import cpu_seconds, quantile
 from bench.processes import free_ports
+from bench.targets import Target
 from consensus.protocol.validators import quorum
 from netsim.tiers.node.browser import Json
 from node.control import requests as control
@@ -238,13 +240,13 @@ class DirectRun(Rounds):
         await self._everyone(lambda guest: guest.see(lambda _: not guest.phone.has_failed_over))
 
 
-async def measure(root: Path, options: argparse.Namespace) -> None:
-    """Run the phases that `options` select, and stop the nodes."""
-    run = DirectRun(root, options)
+async def measure(root: Path, options: argparse.Namespace) -> list[Target]:
+    """Run the phases that `options` select, stop the nodes, and return the targets of the play."""
+    run, played = DirectRun(root, options), {}
     try:
         async with trio.open_nursery() as nursery:
             await run.seat(await run.open(), nursery)
-            await run.play(options.inside)
+            played = NO_LOSSES | await run.play(options.inside)
             if options.suspend:
                 await run.suspend()
             if options.kill:
@@ -258,6 +260,7 @@ async def measure(root: Path, options: argparse.Namespace) -> None:
     finally:
         for computer in run.computers:
             await computer.stop()
+    return [Target(name, played[name], limit) for name, limit in (NO_LOSSES | PLAY_LIMITS).items()]
 
 
 def measure_colyseus(root: Path, options: argparse.Namespace) -> Json:

@@ -36,6 +36,7 @@ import msgspec
 
 from bench import print_interpreter
 from bench.diagnosis_cases import FAULT_KINDS, FIRST_FAULT_MS_MIN, NOISES, Fault, draw_case
+from bench.targets import Target, exit_if_missed
 from netsim.model.host import WALL_MS_START
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
@@ -46,6 +47,8 @@ from node.analysis.tables import group_by_table
 
 NO_FAULT = "none"
 TRUTH_FILE = "truth.json"
+MISSED_PERCENT_MAX = 5
+"""The share of the single faults that delayed play, without noise, that may go unnamed."""
 COLUMNS = (
     "Fault", "Runs", "Delayed play", "Named, of these", "Named, of all", "Listed first",
     "Cannot tell", "Healthy node blamed", "Extra incident", "Start error", "End error",
@@ -239,6 +242,18 @@ def case_names(seed: int, pairs: int, *, has_noise: bool = False) -> list[str]:
     ]
 
 
+def find_targets(scores: Sequence[Score]) -> list[Target]:
+    """Return the targets, which apply to the cases with a single fault and no noise."""
+    singles = [score for score in scores if score.name in FAULT_KINDS]
+    delayed = [each for each in singles if each.scope is Scope.ALL and each.truth.has_delayed_play]
+    missed_percent = 100 * sum(not score.is_named for score in delayed) / max(len(delayed), 1)
+    blames = sum(score.blames_healthy_node for score in singles)
+    return [
+        Target("missed_percent", missed_percent, MISSED_PERCENT_MAX),
+        Target("healthy_nodes_blamed", blames, 0),
+    ]
+
+
 def format_table(scores: Sequence[Score]) -> str:
     """Return the results as a Markdown table. The errors are medians over the named faults."""
     complete = [score for score in scores if score.scope is Scope.ALL]
@@ -350,6 +365,7 @@ def main() -> None:
     print(
         msgspec.json.encode({"scores": scores}).decode() if options.json else format_table(scores)
     )
+    exit_if_missed(*find_targets(scores))
 
 
 if __name__ == "__main__":

@@ -13,13 +13,14 @@ player bets and rolls at a human pace, while the leader changes with every block
 
 import argparse
 import json
+from typing import Any
 
 from bench import print_interpreter
-from tests.harness.latency import (
-    DELAY_MS,
-    LINKS,
-    measure,
-)
+from bench.targets import Target, exit_if_missed
+from tests.harness.latency import DELAY_MS, LINKS, measure
+
+DICE_DELAYS_MAX = 5
+"""The one-way delays from the shooter's tap until the last node shows the dice, on direct links."""
 
 
 def main() -> None:
@@ -29,12 +30,14 @@ def main() -> None:
     parser.add_argument("--links", nargs="+", choices=LINKS, default=[*LINKS])
     parser.add_argument("--rolls", type=int, default=10)
     options = parser.parse_args()
-    tables = [
+    tables: list[dict[str, Any]] = [
         {"nodes": nodes, "links": links, **measure(nodes, links, options.rolls)}
         for links in options.links
         for nodes in options.nodes
     ]
     print(json.dumps({"one_way_delay_ms": DELAY_MS, "tables": tables}))
+    delays = [table["tap_to_dice"]["max"] for table in tables if table["links"] == "direct"]
+    exit_if_missed(Target("tap_to_dice", round(max(delays, default=0), 1), DICE_DELAYS_MAX))
 
 
 if __name__ == "__main__":

@@ -1,4 +1,4 @@
-"""Make a benchmark fail if it misses a target, so that the release check notices."""
+"""Make a benchmark fail if it misses a target."""
 
 import sys
 from typing import NamedTuple

@@ -1,15 +1,15 @@
-"""Test that the benchmarks run from the command line and print the expected JSON fields."""
+"""Test the workloads, statistics and targets of the benchmarks. `make bench` runs them in full."""
 
 import json
 import subprocess
 import sys
 from pathlib import Path
-from typing import Any
 
 import pytest
 
+from bench import latency
 from bench.clients import merge_results
-from bench.commit import PYSYNCOBJ_VARIANTS, distribute_clients, main, measure_pysyncobj
+from bench.commit import distribute_clients, find_targets, main, parse_arguments
 from bench.commit_node import SESSIONS
 from bench.commit_workloads import VARIED_BETS, WORKLOADS
 from bench.measures import medians, probe_fsync_ms, quantile
@@ -21,20 +21,6 @@ from node.game.registry import CRAPS
 from node.game.state import GameState
 
 ROOT = Path(__file__).parent.parent.parent
-COMMIT_FIELDS = {
-    "ops_per_s",
-    "p50_ms",
-    "p99_ms",
-    "cpu_s_per_1000",
-    "refused",
-    "frames_per_op",
-    "commits_per_op",
-    "signatures_per_op",
-    "fsync_ms_p50",
-    "half_p50_ms",
-    "nine_tenths_p99_ms",
-    "ed25519_verify_per_s",
-}
 
 
 def run_benchmark(*arguments: str) -> dict[str, object]:
@@ -47,30 +33,6 @@ def run_benchmark(*arguments: str) -> dict[str, object]:
     return result
 
 
-@pytest.mark.process
-@pytest.mark.long
-def test_commit_benchmark_reports_all_fields_and_removes_its_temporary_files(
-    tmp_path: Path,
-) -> None:
-    arguments = ("--nodes", "4", "--clients", "8", "--seconds", "0.5", "--dir", str(tmp_path))
-    result = run_benchmark("bench.commit", *arguments, "--open")
-    assert result.keys() >= COMMIT_FIELDS
-    assert result["ops_per_s"] > 0  # type: ignore[operator]
-    assert result["refused"] == 0
-    assert list(tmp_path.iterdir()) == []
-
-
-@pytest.mark.process
-@pytest.mark.long
-@pytest.mark.needs("git")
-@pytest.mark.skipif(not (ROOT / ".git").exists(), reason="not a Git checkout")
-def test_commit_benchmark_also_measures_the_git_commit_given_with_against() -> None:
-    result = run_benchmark("bench.commit", "--nodes", "1", "--seconds", "0.5", "--against", "HEAD")
-    assert isinstance(before := result["against"], dict)
-    assert (before["commit"], before["refused"]) == ("HEAD", 0)
-    assert before["ops_per_s"] > 0
-
-
 @pytest.mark.parametrize(
     "options", ["--nodes 0", "--clients 0", "--seconds nan", "--rate inf", "--dir nowhere"]
 )
@@ -81,14 +43,6 @@ def test_commit_benchmark_rejects_invalid_option_and_names_the_value(
     with pytest.raises(SystemExit, match="2"):
         main()
     assert f"{options.split()[1]} is not a " in capsys.readouterr().err
-
-
-@pytest.mark.process
-@pytest.mark.long
-def test_pysyncobj_benchmark_completes_operations_without_refusals() -> None:
-    metrics = measure_pysyncobj(PYSYNCOBJ_VARIANTS["batched every 2 ms"], clients=8, seconds=0.5)
-    assert metrics["ops_per_s"] > 0
-    assert metrics["refused"] == 0
 
 
 @pytest.mark.process
@@ -116,6 +70,24 @@ def test_benchmark_exits_only_beyond_a_target_and_names_each_miss() -> None:
         "missed a target: ratio is 2.01, but must be at most 2",
         "missed a target: bytes is 9, but must be at most 8",
     ]
+
+
+def test_commit_benchmark_limits_the_costs_only_of_single_bets() -> None:
+    costs = {"refused": 0, "frames_per_op": 34, "commits_per_op": 12, "signatures_per_op": 30}
+    exit_if_missed(*find_targets(parse_arguments([]), costs))
+    with pytest.raises(SystemExit, match=r"^missed a target: frames_per_op is 34, .* 32$"):
+        exit_if_missed(*find_targets(parse_arguments(["--clients=1", "--rate=5"]), costs))
+
+
+@pytest.mark.simulation
+@pytest.mark.slow
+def test_latency_benchmark_fails_if_the_dice_take_too_many_delays(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(sys, "argv", ["latency", "--nodes=2", "--links=direct", "--rolls=1"])
+    monkeypatch.setattr(latency, "DICE_DELAYS_MAX", 1)
+    with pytest.raises(SystemExit, match="missed a target: tap_to_dice is "):
+        latency.main()
 
 
 def play_workload(name: str, clients: int) -> list[Operation]:
@@ -181,47 +153,9 @@ def test_fsync_probe_removes_its_temporary_file(tmp_path: Path) -> None:
 
 
 @pytest.mark.process
-@pytest.mark.long
-def test_consensus_benchmark_reports_cpu_time_above_the_minimum_signature_time() -> None:
-    result: dict[str, Any] = run_benchmark("bench.agreement", "--validators", "4")
-    size = result["sizes"][0]
-    assert size["ratio"] > 1
-    assert size["bytes_per_block"] > 0
-    assert result["catch_up"]["blocks"] >= 200
-
-
-@pytest.mark.process
-@pytest.mark.long
-@pytest.mark.posix("the benchmark reads memory use from /proc")
-def test_catch_up_benchmark_syncs_an_empty_node_in_simulation_and_as_a_process() -> None:
-    result: Any = run_benchmark("bench.catch_up", "--blocks", "40", "--processes")
-    assert result["by_blocks"]["executed"] == result["by_blocks"]["blocks"] >= 40
-    assert result["processes_by_blocks"]["rss_mib"] > 0
-
-
-@pytest.mark.process
 @pytest.mark.slow
 def test_proofs_benchmark_keeps_a_bet_proof_under_16_kib_across_three_epochs() -> None:
     result = run_benchmark("bench.proofs", "--blocks", "60")
     assert result["bundle_bytes"] < 16 << 10  # type: ignore[operator]
     assert result["epochs"] == 3
     assert result["bundle_max_seals"] >= 5  # type: ignore[operator]
-
-
-@pytest.mark.namespace
-@pytest.mark.long
-@pytest.mark.needs("namespaces")
-def test_transport_benchmark_measures_udp_with_and_without_packet_loss() -> None:
-    metrics = run_benchmark("bench.transports", "--only", "udp", "--seconds", "0.5")["udp"]
-    assert isinstance(metrics, dict)
-    assert 20 <= metrics["p50_ms_at_0%"] <= metrics["p99_ms_at_0%"]
-    assert metrics["p50_ms_at_30%"] >= 20
-    assert metrics["bulk_mb_per_s"] > 0
-
-
-@pytest.mark.process
-@pytest.mark.long
-def test_message_benchmark_measures_blocks_whose_charge_grows_with_their_contents() -> None:
-    result: Any = run_benchmark("bench.messages")
-    charges = [metrics["charged_us"] for metrics in result["blocks"].values()]
-    assert 0 < charges[0] < charges[1] < charges[2] < charges[3]

@@ -6,7 +6,7 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from bench.bluetooth import LATER_ROLLS, TARGETS, Run, Setting, least_bytes, measure
+from bench.bluetooth import TARGETS, Run, Setting, least_bytes, measure
 from consensus.protocol.effects import Now
 from consensus.vss.dealing import FIRST_BATCH
 from node.replica.effects import PeerId
@@ -45,12 +45,3 @@ def test_first_roll_meets_its_target_and_play_continues_beyond_the_first_dealing
     seconds, sent = run.marks[0]
     assert seconds <= TARGETS[like][0]
     assert least_bytes(setting, run.sizes)[0] < sent
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("setting", TARGETS, ids=str)
-def test_first_and_later_rolls_meet_their_targets(tmp_path: Path, setting: Setting) -> None:
-    run = play(tmp_path, setting, 1 + LATER_ROLLS)
-    first, later = TARGETS[setting]
-    assert run.marks[0][0] <= first
-    assert run.later_roll()[0] <= later

@@ -5,33 +5,25 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from bench.diagnosis import NO_FAULT, Reported, Scope, Truth, compare, format_table, score_case
+from bench.diagnosis import (
+    NO_FAULT,
+    Reported,
+    Scope,
+    Truth,
+    compare,
+    find_targets,
+    format_table,
+    score_case,
+)
 from bench.diagnosis_cases import FAULT_KINDS, NOISES, Fault, draw_case
 from netsim.model.host import WALL_MS_START
 from netsim.scenario.schema import parse_scenario
 from node.analysis.incidents import Kind
-from tests.cases import long_cases
 
-CASES = [
-    (NO_FAULT, 1),
-    ("crash", 2),
-    ("slow-disk+partition", 20),
-    *long_cases(
-        ("pause", 23),
-        ("partition", 14),
-        ("one-way-loss", 17),
-        ("slow-link", 5),
-        ("slow-disk", 17),
-        ("clock-skew", 2),
-        ("byzantine-leader", 15),
-        ("crash+clock-skew", 8),
-        ("partition@disks", 0),
-        ("slow-link@disks", 0),
-    ),
-]
+CASES = [(NO_FAULT, 1), ("crash", 2), ("slow-disk+partition", 20)]
 """The seeds draw small tables at a slow pace, which are cheap to simulate.
 
-`tests/node/analysis` tests each kind of fault too, on shorter recordings.
+`tests/node/analysis` tests each kind of fault on shorter recordings, and `make bench` on these.
 """
 
 
@@ -47,25 +39,6 @@ def test_summary_names_the_injected_faults_and_blames_no_healthy_node(
     assert name != NO_FAULT or not (complete.truth.has_delayed_play or complete.unknowns)
     for score in partial:
         assert not score.blames_healthy_node, score.describe()
-
-
-@pytest.mark.long
-@pytest.mark.simulation
-def test_95_percent_of_the_single_faults_that_delayed_play_are_named(tmp_path: Path) -> None:
-    scores = [
-        score
-        for seed in range(1_000, 1_005)
-        for kind in FAULT_KINDS
-        for score in score_case(str(kind), seed, tmp_path)
-    ]
-    wrong = "\n".join(score.describe() for score in scores if not score.is_correct)
-    named = [
-        score.is_named
-        for score in scores
-        if score.scope is Scope.ALL and score.truth.has_delayed_play
-    ]
-    assert sum(named) >= 0.95 * len(named), wrong
-    assert not any(score.blames_healthy_node for score in scores), wrong
 
 
 def test_every_kind_and_pair_of_faults_gives_a_valid_scenario_that_outlasts_them() -> None:
@@ -132,3 +105,19 @@ def test_table_counts_faults_that_delayed_play_apart_from_those_that_did_not() -
     assert all(score.is_correct for score in scores)
     row = "| one-way-loss | 2 | 1 | 1 (100%) | 1 (50%) | 1 | 0 | 0 | 0 | 0.5 s | 0.0 s |"
     assert row in format_table(scores).splitlines()
+
+
+def test_targets_count_missed_faults_that_delayed_play_and_blame_only_without_noise() -> None:
+    delayed, harmless = (
+        Truth((LOSS,), has_delayed_play=True),
+        Truth((LOSS,), has_delayed_play=False),
+    )
+    blame = replace(RIGHT, slots=(1, 2, 3))
+    scores = [
+        compare("one-way-loss", 0, Scope.ALL, delayed, [RIGHT]),
+        compare("one-way-loss", 1, Scope.ALL, delayed, []),
+        compare("one-way-loss", 2, Scope.ALL, harmless, []),
+        compare("one-way-loss", 2, Scope.OTHERS, delayed, [blame]),
+        compare("one-way-loss@disks", 3, Scope.ALL, delayed, [blame]),
+    ]
+    assert [target.value for target in find_targets(scores)] == [50, 1]
