@@ -1,6 +1,7 @@
 """The commands of `python -m tests.stress`. Each exits with code 1 if its test fails."""
 
 import json
+import multiprocessing
 import shutil
 import sys
 import tempfile
@@ -16,7 +17,7 @@ import msgspec
 import trio
 
 from netsim.checkers.invariants import InvariantViolationError
-from node.system import IS_LINUX, use_utf8_streams
+from node.system import IS_LINUX, count_cores, use_utf8_streams
 from tests.consensus import twins
 from tests.stress.catch_up import BLOCKS, CatchUpRun
 from tests.stress.continue_crashes import run_continue_sweeps
@@ -30,6 +31,19 @@ from tests.stress.stopping_gains import describe_gains, validate_gains
 
 PROGRESS_FILE = Path("runs/torture.json")
 """Stores the number of the next crash-recovery round, so that a later run continues there."""
+
+_stride_option = click.option(
+    "--stride", type=click.IntRange(1), default=1, metavar="N",
+    help="Inject a fault only at every Nth point.",
+)  # fmt: skip
+_sample_option = click.option(
+    "--seed", type=int, default=0, show_default=True, help="Selects the first of these points."
+)
+
+
+def _sample_points(stride: int, seed: int) -> range:
+    """Return the numbers of the points at which to inject a fault. The first point is number 1."""
+    return range(1 + seed % stride, sys.maxsize, stride)
 
 
 @click.group(context_settings={"help_option_names": ["-h", "--help"]})
@@ -77,13 +91,17 @@ def _run_round(number: int) -> Counter[str]:
         sys.exit(1)
     shutil.rmtree(root)
     click.echo(f"round {number}: {_format_counts(counts)}")
+    if missing := [name for name in ("bets", "flips-detected", "crash-states") if not counts[name]]:
+        sys.exit(f"round {number} has checked no {' and no '.join(missing)}")
     return counts
 
 
 @stress.command("crash-points")
 @click.option("--only", type=click.Choice(("play", "continue")),
               help="Run only this part of the test.")  # fmt: skip
-def crash_points(only: str | None) -> None:
+@_stride_option
+@_sample_option
+def crash_points(only: str | None, stride: int, seed: int) -> None:
     """Inject a fault at every disk write and sync of a node.
 
     The node is killed at each write, gets a full disk at each write, and gets an I/O error at each
@@ -101,7 +119,7 @@ def crash_points(only: str | None) -> None:
     try:
         for part, run_sweeps in (("play", run_play_sweeps), ("continue", run_continue_sweeps)):
             if only in {None, part}:
-                faults[part] = trio.run(run_sweeps, root, print_sweep)
+                faults[part] = trio.run(run_sweeps, root, _sample_points(stride, seed), print_sweep)
     except* InvariantViolationError as errors:
         click.echo("\n".join((*map(str, errors.exceptions), f"data directories: {root}")))
         sys.exit(1)
@@ -201,17 +219,24 @@ def groups(seeds: int, first: int) -> None:
 @stress.command("lids")
 @click.option("--only", type=click.Choice([*SERIES]), multiple=True, metavar="SERIES",
               help="Run only this series, such as roll-lid-3 (repeatable).")  # fmt: skip
-@click.option("--stride", type=click.IntRange(1), default=1, metavar="N",
-              help="Interrupt only every Nth message.")  # fmt: skip
-def lids(only: tuple[str, ...], stride: int) -> None:
+@_stride_option
+@_sample_option
+def lids(only: tuple[str, ...], stride: int, seed: int) -> None:
     """Interrupt every message of a roll, a move and a return.
 
     The sender's lid closes, or it loses power. A failure prints a scenario for `netsim run`.
     """
-    for name in only or SERIES:
-        with _exit_on_failure(name):
-            fates = Counter(SERIES[name].fates(stride))
-        click.echo(f"{name}: {fates.total()} runs: {_format_counts(fates)}")
+    numbers = _sample_points(stride, seed)
+    with multiprocessing.get_context("spawn").Pool(count_cores()) as pool:
+        runs = {
+            name: pool.apply_async(SERIES[name].count_fates, [numbers]) for name in only or SERIES
+        }
+        for name, run in runs.items():
+            with _exit_on_failure(name):
+                fates = run.get()
+            click.echo(f"{name}: {fates.total()} runs: {_format_counts(fates)}")
+            if not fates and stride == 1:
+                sys.exit(f"{name} has interrupted no message")
 
 
 @stress.command("twins")

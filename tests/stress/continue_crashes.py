@@ -9,7 +9,6 @@ players repeat `continue` while neither node has moved. A node forgets its conse
 so the player of the faulty node also accepts an offer to join the new table.
 """
 
-import itertools
 import re
 import shutil
 import signal
@@ -61,7 +60,7 @@ REQUIRED_FILES = (
     "current.txt", "results/result", "results/roster", "new/table.bin", f"new/{WATERMARK_FILE}",
     f"new/{STORE_FILE}.new", "old/statistics.json",
 )  # fmt: skip
-"""The test passes only if it has injected a fault into a system call on each of these files.
+"""The full test passes only if it has injected a fault into a system call on each of these files.
 
 This ensures that the test really covers a node's move from the stalled table to the new one.
 """
@@ -388,21 +387,21 @@ class _Progress:
     Several test tables run the trials in parallel, and share this object.
     """
 
-    numbers: Iterator[int] = field(default_factory=lambda: itertools.count(1))
+    numbers: Iterator[int]
     counts: Counter[str] = field(default_factory=Counter)
     is_done: bool = False
     tables_left: int = TABLES
 
 
-async def run_continue_sweeps(root: Path, on_sweep: OnSweep) -> int:
+async def run_continue_sweeps(root: Path, numbers: range, on_sweep: OnSweep) -> int:
     """Inject disk faults while two nodes replace a stalled table; return the number of faults.
 
-    Each entry of `SWEEPS` is a series of trials, each with the fault at the next system call.
+    Each entry of `SWEEPS` is a series of trials, with the fault at each system call of `numbers`.
 
     Raises:
         InvariantViolationError: A trial failed. The error may be in an exception group.
     """
-    sweeps = {sweep: _Progress() for sweep in SWEEPS}
+    sweeps = {sweep: _Progress(iter(numbers)) for sweep in SWEEPS}
 
     async def run_trials(directory: Path) -> None:
         async with open_stalled_table(directory) as table:
@@ -427,6 +426,7 @@ async def run_continue_sweeps(root: Path, on_sweep: OnSweep) -> int:
         for index in range(TABLES):
             nursery.start_soon(run_trials, root / f"continue-{index}")
     counts = sum((progress.counts for progress in sweeps.values()), Counter[str]())
-    if missed := [file for file in REQUIRED_FILES if not counts[file]]:
+    missed = [file for file in REQUIRED_FILES if not counts[file]]
+    if missed and numbers.step == 1:  # A sample may miss any file.
         raise InvariantViolationError(f"liveness: no fault hit {', '.join(missed)}")
     return counts.total()

@@ -10,7 +10,6 @@ points. `tests/stress/continue_crashes.py` covers the move to the next table.
 
 from collections import Counter
 from collections.abc import Callable, Mapping
-from itertools import count
 from pathlib import Path
 
 import trio
@@ -85,14 +84,20 @@ class CrashPointRun(CrashRecoveryRun):
     """A one-node test that injects a fault into each selected disk system call in turn."""
 
     def __init__(
-        self, kind: FaultKind, sweeps: tuple[DiskCalls, ...], root: Path, on_sweep: OnSweep
+        self,
+        kind: FaultKind,
+        sweeps: tuple[DiskCalls, ...],
+        numbers: range,
+        root: Path,
+        on_sweep: OnSweep,
     ) -> None:
         """Create a run that injects faults into each set of disk calls in `sweeps`, in turn.
 
         The faults of the first set are injected before the node has ever finished starting.
+        `numbers` selects the calls of each set.
         """
         super().__init__(0, root, (), SOLO_SCENARIO)
-        self._kind = kind
+        self._kind, self._numbers = kind, numbers
         self._on_sweep = on_sweep
         self._first_sweep, *self._later_sweeps = sweeps
 
@@ -108,7 +113,9 @@ class CrashPointRun(CrashRecoveryRun):
 
     async def _sweep(self, node: ManagedNode, calls: DiskCalls) -> None:
         counts: Counter[str] = Counter()
-        for number in range(1, calls.limit + 1) if calls.limit else count(1):
+        for number in self._numbers:
+            if calls.limit and number > calls.limit:
+                break
             file = await self._inject_disk_fault(node, self._kind, calls, number)
             if not file:
                 break
@@ -117,14 +124,16 @@ class CrashPointRun(CrashRecoveryRun):
         self.fault_counts += counts
 
 
-async def run_play_sweeps(root: Path, on_sweep: OnSweep) -> int:
+async def run_play_sweeps(root: Path, numbers: range, on_sweep: OnSweep) -> int:
     """Run all entries of `SWEEPS` concurrently, and return the number of injected faults.
+
+    `numbers` selects the system calls of each set.
 
     Raises:
         InvariantViolationError: A node lost data, contradicted itself or failed to recover.
     """
     runs = [
-        CrashPointRun(kind, sweeps, root / f"{kind}-{index}", on_sweep)
+        CrashPointRun(kind, sweeps, numbers, root / f"{kind}-{index}", on_sweep)
         for index, (kind, sweeps) in enumerate(SWEEPS)
     ]
     async with trio.open_nursery() as nursery:

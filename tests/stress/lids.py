@@ -5,9 +5,9 @@ identical until the message at which their fault starts. In the end, all must pl
 """
 
 import tempfile
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
-from itertools import count
 from pathlib import Path
 from typing import get_args
 
@@ -212,14 +212,20 @@ class Series:
         clicked_ms = run.times_of("press", self.button)[0]
         return clicked_ms, run.times_of("final", from_ms=clicked_ms)[0]
 
-    def fates(self, stride: int = 1) -> Iterator[str]:
-        """Yield the fate of each run, or of every `stride`th. Raises `InvariantViolationError`."""
+    def count_fates(self, numbers: range) -> Counter[str]:
+        """Aim the fault at each of these messages that is in the period, and count the fates.
+
+        Raises:
+            InvariantViolationError: A run has failed.
+        """
         first_ms, last_ms = self.period()
-        for nth in count(stride, stride):
+        fates = Counter[str]()
+        for nth in numbers:
             run = play(self.scenario(nth, first_ms))
             if run.times_of("fault")[-1] > last_ms:
-                return
-            yield run.fate
+                break
+            fates[run.fate] += 1
+        return fates
 
 
 def _series() -> Iterator[tuple[str, Series]]:

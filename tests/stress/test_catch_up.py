@@ -6,7 +6,6 @@
 import pytest
 
 from node.replica import replica as replica_module, state_sync
-from tests.cases import long_cases
 from tests.stress.catch_up import CatchUpRun
 
 BLOCKS = 100
@@ -14,7 +13,7 @@ BLOCKS = 100
 
 @pytest.mark.simulation
 @pytest.mark.slow
-@pytest.mark.parametrize("use_state_sync", [True, *long_cases(False)])
+@pytest.mark.parametrize("use_state_sync", [True, pytest.param(False, marks=pytest.mark.extended)])
 @pytest.mark.smoke
 def test_lagging_node_and_new_member_catch_up_from_single_honest_peer(
     use_state_sync: bool, monkeypatch: pytest.MonkeyPatch

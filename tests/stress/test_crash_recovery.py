@@ -1,4 +1,4 @@
-"""Short runs of the crash tests, and tests of their checks."""
+"""One trial of the crash tests, and tests of their checks. `make torture` runs whole rounds."""
 
 from contextlib import closing, nullcontext as does_not_raise
 from pathlib import Path
@@ -20,28 +20,10 @@ from tests.stress.crash_recovery import (
     KILLS,
     CrashRecoveryRun,
     FaultKind,
-    InjectedFault,
     plan_faults,
-    run_round,
 )
 
 pytestmark = pytest.mark.needs("strace")
-
-
-@pytest.mark.process
-@pytest.mark.long
-def test_table_loses_no_data_after_kills_full_disk_power_loss_and_partition(tmp_path: Path) -> None:
-    plan = [
-        InjectedFault("kill", 0),
-        InjectedFault("kill-at-write", 2, 9),
-        InjectedFault("disk-full", 3, 9),
-        InjectedFault("power-loss", 1),
-        InjectedFault("partition", 0),
-    ]
-    counts = run_round(1, tmp_path, plan, 60)
-    assert counts["bets"] > 0
-    assert counts["flips-detected"] > 20
-    assert counts["crash-states"] > 10
 
 
 @pytest.mark.process

@@ -1,12 +1,9 @@
-"""The rules of a group hold in random runs, and the runs find each planted bug."""
-
-from collections import Counter
+"""The rules of a group hold in random runs, and the command finds a planted bug."""
 
 import pytest
 from click.testing import CliRunner
 
-from tests.planted.bugs import planted, search_for_bug
-from tests.planted.declaration import Bug
+from tests.planted.bugs import planted
 from tests.planted.group_bugs import GROUP_BUGS
 from tests.stress.__main__ import stress
 from tests.stress.groups import GroupRun
@@ -19,22 +16,6 @@ pytestmark = pytest.mark.simulation
 @pytest.mark.parametrize("seed", [0, 1])
 def test_run_passes_and_depends_only_on_its_seed(seed: int) -> None:
     assert GroupRun(seed).run() == GroupRun(seed).run()
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("first", range(0, 200, 50))
-def test_many_runs_pass_and_reach_every_kind_of_event(first: int) -> None:
-    counts = sum((GroupRun(seed).run() for seed in range(first, first + 50)), Counter[str]())
-    assert {"moves", "computers", "phones", "losses", "partitions", "crashes", "backups"} < {
-        *counts
-    }
-
-
-@pytest.mark.long
-@pytest.mark.parametrize("bug", GROUP_BUGS, ids=lambda bug: bug.name)
-def test_planted_bug_is_found_within_its_seed_budget(bug: Bug) -> None:
-    finding = search_for_bug(bug)
-    assert finding.is_expected, finding.text
 
 
 @pytest.mark.slow
