@@ -3,10 +3,16 @@
 These tests cover the bugs that are found quickly. `make planted-bugs` covers all of them.
 """
 
+from inspect import Parameter, signature
+from types import FunctionType
+from typing import Any
+
 import pytest
 from click.testing import CliRunner
+from typing_extensions import override
 
 from netsim.checkers.rules import RULES
+from netsim.runner.patcher import Patcher
 from netsim.runner.simulate import simulate
 from node.game.craps.bets import CrapsBet
 from node.game.craps.rules import CrapsRules, load_rules
@@ -21,6 +27,7 @@ from tests.planted.bugs import (
     planted,
     search_for_bug,
 )
+from tests.planted.declaration import Bug
 from tests.planted.group_bugs import GROUP_SCENARIO
 from tests.planted.lifecycle_bugs import LIFECYCLE_SCENARIOS
 from tests.stress.stopping import STRATEGIES
@@ -72,14 +79,6 @@ def test_scenario_without_planted_bug_raises_no_false_alarm(scenario: str) -> No
     assert find_false_alarm(scenario, 1) is None
 
 
-@pytest.mark.long
-@pytest.mark.simulation
-@pytest.mark.parametrize("name", ["roll-refunded", "roll-repeated", "earlier-block-counts"])
-def test_bug_that_makes_stopping_profitable_is_found_by_the_statistics(name: str) -> None:
-    [bug] = [bug for bug in BUGS if bug.name == name]
-    assert search_for_bug(bug).text.startswith("stopping: ")
-
-
 @pytest.mark.slow
 @pytest.mark.simulation
 @pytest.mark.parametrize("name", LIFECYCLE_SCENARIOS)
@@ -103,6 +102,32 @@ def test_command_exits_with_code_1_after_a_false_alarm() -> None:
         result = CliRunner().invoke(check_bugs, ["--bug", bug.name])
     assert result.exit_code == 1
     assert "1 of 1 planted bugs found, 1 false alarms" in result.output
+
+
+class CheckingPatcher(Patcher):
+    """Raises `TypeError` if a replacement does not accept the arguments of the original."""
+
+    @override
+    def patch(self, owner: Any, name: str, value: Any) -> None:
+        original = getattr(owner, name, None)
+        if isinstance(original, FunctionType) and isinstance(value, FunctionType):
+            parameters = signature(original).parameters.values()
+            positional = [each for each in parameters if each.kind < Parameter.VAR_POSITIONAL]
+            keywords = {each.name: 0 for each in parameters if each.kind is Parameter.KEYWORD_ONLY}
+            signature(value).bind(*positional, **keywords)
+        super().patch(owner, name, value)
+
+
+@pytest.mark.parametrize("bug", BUGS, ids=lambda bug: bug.name)
+def test_planted_bug_still_applies_to_the_code(bug: Bug) -> None:
+    """All that it replaces exists, with parameters that fit, and its scenario is valid."""
+    patcher = CheckingPatcher()
+    try:
+        bug.plant(patcher)
+    finally:
+        patcher.undo()
+    if bug.scenario not in {GROUP_SCENARIO, *STRATEGIES}:
+        load_bug_scenario(bug.scenario)
 
 
 def test_there_are_at_least_15_planted_bugs_with_unique_names() -> None:
