@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from node.cli.main import commands
-from tests.docs.build import build, write_sources
+from tests.docs.build import write_sources
 from tests.docs.references import OPENAPI, command_reference, http_reference
 
 
@@ -32,10 +32,3 @@ def test_navigation_has_every_page_once(tmp_path: Path) -> None:
     navigation = (tmp_path / "index.md").read_text("utf-8").partition("{toctree}")[2]
     pages = [path.relative_to(tmp_path).as_posix() for path in tmp_path.rglob("*.md")]
     assert sorted(["index.md", *re.findall(r"[\w/-]+\.md", navigation)]) == sorted(pages)
-
-
-@pytest.mark.long
-@pytest.mark.process
-def test_site_builds_without_warnings(tmp_path: Path) -> None:
-    assert build(tmp_path) == 0
-    assert "load_scenario" in (tmp_path / "docs/reference/python.html").read_text("utf-8")

@@ -212,7 +212,6 @@ def pack_wheels(requirements: Iterable[str], directory: Path) -> None:
         pack_wheels(package.requires or (), directory)
 
 
-@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.posix("finding a program in the PATH of the child process")
 @pytest.mark.parametrize("line", commands_starting_with(*INSTALLERS))
@@ -232,7 +231,6 @@ def test_installer_provides_working_programs(line: str, tmp_path: Path) -> None:
     assert "crashes" in run_in_repository("netsim list", PATH=programs)
 
 
-@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.needs("make")
 @pytest.mark.parametrize("line", commands_starting_with(MAKE))

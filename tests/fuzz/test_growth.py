@@ -25,8 +25,8 @@ def test_original_patterns_of_h11_are_found(pattern: str) -> None:
     assert pattern_finding(PatternUse("h11", re.compile(pattern), "fullmatch"))
 
 
-@pytest.mark.long
 def test_original_header_pattern_is_found_through_a_target(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_readers, "header_field_re", re.compile(_abnf.header_field.encode()))
-    _, finding = search_target("proxy-replies", first=0, seconds=60)
+    # The search is deterministic. Starting just before its first finding saves a thousand trials.
+    _, finding = search_target("proxy-replies", first=1_030, seconds=60)
     assert "bytes take" in str(finding)

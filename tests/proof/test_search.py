@@ -18,7 +18,7 @@ from netsim.checkers.conformance import Block, EpochState, StepError, Subject
 from netsim.checkers.specification import DISK, MEMORY, NULLIFY, STEPS, Formula, Step
 from tests.proof.planted import BUGS
 
-pytestmark = [pytest.mark.extended, pytest.mark.long]
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
 HONEST, BYZANTINE, QUORUM = (0, 1, 2), (3,), 3
 VIEWS = (1, 2)
