@@ -5,7 +5,7 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 PYTEST := $(BIN)/python -m pytest -q
 
-.PHONY: demo test test-all test-extended test-fast test-long test-windows test-dist test-bluetooth programs generated page watch check coverage release-check sweep planted-bugs soak torture crash-points bench twins catch-up mutants fuzz screenshots docs dist clean
+.PHONY: demo test test-all test-extended test-fast test-windows test-dist test-bluetooth programs generated page watch check coverage screenshots docs dist clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -20,13 +20,12 @@ test: $(VENV)/.test
 test-all: test
 	@$(MAKE) --no-print-directory test-extended
 
+EXTENDED_CHECKS := check-js mypy-linux mypy-win32 mypy-darwin
+
 # The part of `make test-all` that `make test` leaves out. `STRICT=1` makes a missing program a failure.
 test-extended: programs
-	@$(MAKE) --no-print-directory check
+	@$(MAKE) --no-print-directory -j4 $(EXTENDED_CHECKS)
 	$(PYTEST) -n auto $(BY_MODULE) $(REQUIRE_PROGRAMS) -m "not long and extended"
-
-test-long: programs
-	$(PYTEST) -n logical --dist worksteal $(REQUIRE_PROGRAMS) -m long
 
 REQUIRE_PROGRAMS := $(if $(STRICT),--require-programs)
 
@@ -42,8 +41,9 @@ programs: $(VENV)/.dev
 test-quick: check-python
 	$(PYTEST) -n logical $(BY_MODULE) -m "not long and not extended"
 
+# It shares its cache with `mypy-linux`, which then has only the tests and benchmarks left to check.
 mypy-product: $(VENV)/.test
-	$(BIN)/mypy --cache-dir .mypy_cache/product -p node -p consensus -p transport -p netsim
+	$(BIN)/mypy --platform linux --cache-dir .mypy_cache/linux -p node -p consensus -p transport -p netsim
 
 # The suite on Windows CPython under Wine, then a table of Windows and Linux nodes. `ARGS` selects tests.
 test-windows: programs $(VENV)/.wine
@@ -68,7 +68,7 @@ watch: $(VENV)/.runtime node_modules/.package-lock.json
 
 # The checks are independent, and mypy uses one core, so they run in parallel.
 check: $(VENV)/.dev
-	@$(MAKE) --no-print-directory -j5 check-python check-js mypy-linux mypy-win32 mypy-darwin
+	@$(MAKE) --no-print-directory -j5 check-python $(EXTENDED_CHECKS)
 
 .PHONY: check-python check-js mypy-linux mypy-win32 mypy-darwin
 check-python: $(VENV)/.test
@@ -87,71 +87,142 @@ else
 	@echo "Node.js is not installed, so the JavaScript was not checked."
 endif
 
-coverage: $(VENV)/.dev
-	$(BIN)/python -m coverage run -m pytest -q tests/consensus tests/node/game tests/netsim tests/planted tests/simulated tests/stress tests/wire
+# Branch coverage of the product, including the processes that the tests start. `ARGS` selects tests.
+coverage: programs
+	$(BIN)/python -m coverage erase
+	$(BIN)/python -m coverage run -m pytest -q -n auto $(BY_MODULE) $(ARGS)
+	$(BIN)/python -m coverage combine --quiet
 	$(BIN)/python -m coverage report
 
-RELEASE = $(BIN)/python -m tests.release $(if $(SECONDS),--seconds $(SECONDS)) $(if $(DIR),--directory $(DIR))
+# New seeds and the release check. See docs/testing.md.
+.PHONY: hunt release-check release-tests release-hunt release-systems release-load release-faults release-fuzz
 
-# All suites, for several hours. The next run resumes. See docs/testing.md.
-release-check: $(VENV)/.dev
-	$(RELEASE) $(if $(ONLY),--only $(ONLY))
+# New seeds of the seeded tests and of the scenarios, on all cores.
+hunt: $(VENV)/.dev
+	$(BIN)/python -m tests.hunt --seconds $(or $(SECONDS),300)
 
-# The simulations of the release check and the `long` tests, also for uncommitted code.
-sweep: $(VENV)/.dev
-	$(RELEASE) --no-report --only planted-bugs,groups,stopping,long,parties,omission,mixed-faults,scenarios
+STRESS := $(BIN)/python -m tests.stress
+# Differs from run to run, unless `SEED` is given. Make prints it with each command.
+NEW_SEED = $(or $(SEED),$(shell date +%s))
+# The standalone files are built with this version.
+NEWEST_PYTHON := python3.15
+WITH_NEWEST := PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/$(NEWEST_PYTHON)
+# The tests of the code that uses files, sockets and processes most directly.
+WINDOWS_TESTS := tests/transport tests/e2e/test_update.py tests/node/cli/test_cli.py \
+  $(addprefix tests/node/,app control lifecycle network recording results runtime storage terminal)
 
-# Plant each bug in turn and expect the simulator to find it. `ONLY` selects bugs.
-planted-bugs: $(VENV)/.test
-	$(BIN)/python -m tests.planted $(addprefix --bug=,$(ONLY))
+# Run it once on a release candidate. It installs first, and a failed part does not stop the others.
+release-check: programs $(VENV)/.wine
+	$(MAKE) $(WITH_NEWEST) $(VENV)/$(NEWEST_PYTHON)/.dist
+	$(MAKE) -j1 --keep-going release-tests release-hunt release-systems release-load release-faults release-fuzz
 
-# 15 minutes of node processes under injected faults, then flood tests. `SEED` selects other faults.
-soak: $(VENV)/.dev
-	$(BIN)/netsim run soak --seed $(or $(SEED),1)
-	$(BIN)/python -m tests.stress flood --seconds 120
-	$(BIN)/python -m tests.stress flood --seconds 20 --followers 16
-	$(BIN)/python -m tests.stress flood --seconds 60 --datagrams 1000000
+release-tests:
+	$(MAKE) test-all STRICT=1
+	$(MAKE) test $(WITH_NEWEST)
+	$(MAKE) docs
 
-# Kill node processes and inject disk and clock faults. The next run continues with new rounds.
-torture: $(VENV)/.dev
-	nice $(BIN)/python -m tests.stress crash-recovery $(if $(KILLS),--kills $(KILLS),--seconds $(or $(SECONDS),600))
+release-hunt: $(VENV)/.dev
+	$(MAKE) hunt SECONDS=1800
+	$(STRESS) groups --first $(NEW_SEED)
+	GAME_EXAMPLES=500 NETSIM_EXAMPLES=100 $(PYTEST) -n logical --dist worksteal \
+	  tests/node/game/craps/test_settles.py tests/simulated/test_stateful.py
 
-# Inject a kill and a full disk at every write of a node process, and an I/O error at every sync.
-crash-points: $(VENV)/.dev
-	nice $(BIN)/python -m tests.stress crash-points
+release-systems: $(VENV)/.dev
+	$(MAKE) test-windows ARGS="-n logical --dist worksteal -m 'not long and not simulation' $(WINDOWS_TESTS)"
+	$(MAKE) test-windows ARGS=--mixed-table
+	$(MAKE) test-dist $(WITH_NEWEST)
+	$(VENV)/$(NEWEST_PYTHON)/bin/python -m bench.startup --runs 9 --standalone dist/bitcraps-linux-x86_64
 
-bench: $(VENV)/.dev
-	$(BIN)/python -m bench.commit --nodes 4 --clients 256 --seconds 5 --json
-	$(BIN)/python -m bench.runtime --json
-	$(BIN)/python -m bench.startup
-	$(BIN)/python -m bench.server
-	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
-	$(BIN)/python -m bench.game --json
-	$(BIN)/python -m bench.crowd --guests 64 --rolls 3
-	$(BIN)/python -m bench.crowd --guests 64 --bare
+release-load: floods
 	$(BIN)/python -m bench.flood --flood everything
-	$(BIN)/python -m bench.internet
-	$(BIN)/python -m bench.bluetooth
-	$(BIN)/python -m bench.latency
-	$(BIN)/python -m bench.catch_up --blocks 2500 --processes --json
-	$(BIN)/python -m bench.proofs --json
-	$(BIN)/python -m bench.transports --json
+	$(BIN)/python -m bench.crowd --guests 1000 --bare
+	$(BIN)/python -m bench.crowd --guests 1000 --rolls 3
 
-# All Twins scenarios (one validator runs as two nodes) for four validators and three views.
-twins: $(VENV)/.dev
-	$(BIN)/python -m tests.stress twins
+release-faults: $(VENV)/.dev
+	$(STRESS) crash-recovery --seed $(NEW_SEED)
+	$(STRESS) crash-points --stride 5 --seed $(NEW_SEED)
+	$(STRESS) lids --stride 16 --seed $(NEW_SEED)
 
-# A validator that missed 10,000 blocks and a new member both sync from a single honest peer.
-catch-up: $(VENV)/.dev
-	$(BIN)/python -m tests.stress catch-up
+release-fuzz:
+	$(MAKE) fuzz SECONDS=240
+
+# The long suites. docs/testing.md says after which changes to run each.
+.PHONY: mutants planted-bugs lids twins soak floods stopping catch-up torture crash-points fuzz growth bench
 
 # Mutation testing: disable each check in turn and expect a test to fail. ONLY selects areas or modules.
 mutants: $(VENV)/.dev
 	nice $(BIN)/python -m tests.mutation --seconds $(or $(SECONDS),3600) $(ONLY)
 
+# Plant each bug in turn and expect the simulator to find it. `ONLY` selects bugs.
+planted-bugs: $(VENV)/.test
+	$(BIN)/python -m tests.planted $(addprefix --bug=,$(ONLY))
+
+# Close a lid and cut the power at every message of a roll, a move and a return.
+lids: $(VENV)/.dev
+	$(STRESS) lids
+
+# All Twins scenarios (one validator runs as two nodes) for four validators and three views.
+twins: $(VENV)/.dev
+	$(STRESS) twins
+
+# 15 minutes of node processes under injected faults, then the flood tests.
+soak: $(VENV)/.dev
+	$(BIN)/netsim run soak --seed $(NEW_SEED)
+	@$(MAKE) --no-print-directory floods
+
+# A member, 16 followers and a million datagrams flood a table of node processes.
+floods: $(VENV)/.dev
+	$(STRESS) flood --seconds 60
+	$(STRESS) flood --seconds 20 --followers 16
+	$(STRESS) flood --seconds 60 --datagrams 1000000
+
+# A validator tries to gain chips by stopping a game.
+stopping: $(VENV)/.dev
+	$(STRESS) stopping
+
+# A validator that missed 10,000 blocks and a new member both sync from a single honest peer.
+catch-up: $(VENV)/.dev
+	$(STRESS) catch-up --seed $(NEW_SEED)
+
+# Kill node processes and inject disk and clock faults. The next run continues with new rounds.
+torture: $(VENV)/.dev
+	nice $(STRESS) crash-recovery $(if $(KILLS),--kills $(KILLS),--seconds $(or $(SECONDS),600))
+
+# Inject a kill and a full disk at every write of a node process, and an I/O error at every sync.
+crash-points: $(VENV)/.dev
+	nice $(STRESS) crash-points
+
 # Coverage-guided fuzzing of all parsers, on two cores. Runs are resumable. `TARGETS` selects some.
 fuzz: $(VENV)/.dev
 	nice $(BIN)/python -m tests.fuzz --seconds $(or $(SECONDS),1800) $(TARGETS)
+
+# Search for inputs that a parser needs more than linear time for.
+growth: $(VENV)/.dev
+	$(BIN)/python -m tests.fuzz.growth --first $(NEW_SEED)
+
+# A benchmark fails if it misses a target. Some targets are times, so use an idle machine.
+bench: programs
+	$(BIN)/python -m bench.commit --clients 1 --rate 5 --runs 5
+	$(BIN)/python -m bench.commit --clients 256 --open --peer pysyncobj --against HEAD
+	$(BIN)/python -m bench.runtime --json
+	$(BIN)/python -m bench.startup
+	$(BIN)/python -m bench.server
+	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
+	$(BIN)/python -m bench.messages --json
+	$(BIN)/python -m bench.game --json
+	$(BIN)/python -m bench.crowd --guests 64 --rolls 3
+	$(BIN)/python -m bench.crowd --guests 16 --bare
+	$(BIN)/python -m bench.flood
+	$(BIN)/python -m bench.web
+	$(BIN)/python -m bench.internet
+	$(BIN)/python -m bench.bluetooth
+	$(BIN)/python -m bench.latency
+	$(BIN)/python -m bench.diagnosis --seeds 1000..1004 --pairs 0
+	$(BIN)/python -m bench.catch_up --blocks 2500 --processes --json
+	$(BIN)/python -m bench.proofs --json
+	$(BIN)/python -m bench.transports --json
+	$(BIN)/netsim run thousand --seed $(NEW_SEED) --no-save
+	$(BIN)/netsim run tenthousand --seed $(NEW_SEED) --no-save
 
 # The main states of the web UI during a demo game, for manual review, and the README's pictures.
 screenshots: programs

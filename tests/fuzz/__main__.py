@@ -3,8 +3,7 @@
 The time is divided among the targets by weight. A run that was stopped continues where it left off,
 unless the code has changed. The corpus is kept in either case.
 
-The exit code is 0 if every target had its time without a failure, 1 after a failure, and 3 if time
-is still missing.
+The exit code is 1 after a failure.
 """
 
 import hashlib
@@ -15,7 +14,6 @@ import os
 import re
 import signal
 import sys
-import time
 from collections import deque
 from contextlib import redirect_stderr, suppress
 from multiprocessing.connection import wait
@@ -120,8 +118,8 @@ class Run:
         share = math.ceil(self._seconds_per_weight * TARGETS[name].weight)
         return max(share - self.progress(name).seconds, 0)
 
-    def fuzz_until(self, names: list[str], stop_at: float) -> None:
-        """Give each target its missing time, until it fails or `stop_at` on the monotonic clock.
+    def fuzz_targets(self, names: list[str]) -> None:
+        """Give each target its missing time, unless it fails.
 
         The targets take turns, and those with the least time so far go first. Even a short run
         thus tries many of them.
@@ -131,8 +129,8 @@ class Run:
         running: dict[BaseProcess, tuple[str, int]] = {}
         while waiting or running:
             if waiting and len(running) < JOBS:
-                name, left = waiting.popleft(), stop_at - time.monotonic()
-                if (seconds := int(min(self.missing_seconds(name), SLICE_SECONDS, left))) > 0:
+                name = waiting.popleft()
+                if seconds := min(self.missing_seconds(name), SLICE_SECONDS):
                     process = multiprocessing.get_context("fork").Process(  # type: ignore[attr-defined,unused-ignore]  # not on Windows
                         target=fuzz, args=(name, self._directory / name, seconds), daemon=True
                     )
@@ -169,17 +167,16 @@ class Run:
 @click.argument("names", nargs=-1, type=click.Choice(list(TARGETS)))
 @click.option("--seconds", type=click.IntRange(1), default=1_800, help="Time on each of two cores.")
 @click.option("--directory", type=click.Path(path_type=Path), default="runs/fuzz")
-@click.option("--stop-after", type=float, default=math.inf, help="Seconds for this invocation.")
-def main(names: tuple[str, ...], seconds: int, directory: Path, stop_after: float) -> None:
+def main(names: tuple[str, ...], seconds: int, directory: Path) -> None:
     signal.signal(signal.SIGTERM, signal.default_int_handler)  # A normal exit stops the forks.
     run, selected = Run(directory, seconds), list(dict.fromkeys(names or TARGETS))
-    run.fuzz_until(selected, time.monotonic() + stop_after)
+    run.fuzz_targets(selected)
     done = [run.progress(name) for name in selected]
     print(
         f"fuzzed {len(done)} targets for {sum(each.seconds for each in done) // JOBS} of "
         f"{seconds} s: {sum(each.inputs for each in done)} inputs, {run.failures} failures"
     )
-    sys.exit(1 if run.failures else 3 if any(map(run.missing_seconds, selected)) else 0)
+    sys.exit(1 if run.failures else 0)
 
 
 if __name__ == "__main__":

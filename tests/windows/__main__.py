@@ -35,8 +35,8 @@ def summarize(report: Path) -> str:
 
 
 def run_suite(arguments: Sequence[str]) -> int:
-    """Run pytest under Wine and return its exit code."""
-    options = (f"--junit-xml={wine.windows_path(REPORT)}", "-p", "no:cacheprovider")
+    """Run pytest under Wine, without the simulated operating system, and return its exit code."""
+    options = (f"--junit-xml={wine.windows_path(REPORT)}", "-p", "no:cacheprovider", "--real-os")
     with subprocess.Popen(
         [*wine.PYTHON, *PYTEST, *options, *arguments], cwd=ROOT, env=wine.environment(),
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, bufsize=0,

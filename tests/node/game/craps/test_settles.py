@@ -1,6 +1,6 @@
 """Property test: under any house options, all accepted bets can be settled for any roll.
 
-The environment variable `GAME_EXAMPLES` sets how many tables are tried. `make sweep` tries
+The environment variable `GAME_EXAMPLES` sets how many tables are tried. The release check tries
 hundreds.
 """
 

@@ -1,1 +1,0 @@
-"""`make release-check`: run every long test suite on one commit, and report the results."""
