@@ -102,6 +102,8 @@ hunt: $(VENV)/.dev
 	$(BIN)/python -m tests.hunt --seconds $(or $(SECONDS),300)
 
 STRESS := $(BIN)/python -m tests.stress
+BALANCED_CROWD := $(BIN)/python -m bench.crowd --computers 4 --balancer haproxy --guests 20 \
+  --rolls 1 --seconds 1 --faults isolate
 # Differs from run to run, unless `SEED` is given. Make prints it with each command.
 NEW_SEED = $(or $(SEED),$(shell date +%s))
 # The standalone files are built with this version.
@@ -137,6 +139,7 @@ release-load: floods
 	$(BIN)/python -m bench.flood --flood everything
 	$(BIN)/python -m bench.crowd --guests 1000 --bare
 	$(BIN)/python -m bench.crowd --guests 1000 --rolls 3
+	$(BALANCED_CROWD)
 
 release-faults: $(VENV)/.dev
 	$(STRESS) crash-recovery --seed $(NEW_SEED)
@@ -210,9 +213,11 @@ bench: programs
 	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
 	$(BIN)/python -m bench.messages --json
 	$(BIN)/python -m bench.game --json
-	$(BIN)/python -m bench.crowd --guests 64 --rolls 3
+	$(BIN)/python -m bench.crowd --guests 64 --computers 2 --rolls 3
+	$(BALANCED_CROWD)
 	$(BIN)/python -m bench.crowd --guests 16 --bare
 	$(BIN)/python -m bench.flood
+	$(BIN)/python -m bench.flood --flood everything --nginx
 	$(BIN)/python -m bench.web
 	$(BIN)/python -m bench.internet
 	$(BIN)/python -m bench.bluetooth

@@ -39,10 +39,10 @@ QUICK_BUGS = (
     "sequence-reused", "final-not-restored", "bet-on-credit", "no-peer-budget",
     "unsigned-votes-stored", "unbounded-views", "unbounded-batches", "unbounded-reveals",
     "honest-signature-rejected", "double-vote-ignored", "false-dealing-ignored", "wrong-offender",
-    "signature-unchecked", "impure-execution", "no-spam-delay", "early-close", "private-address",
-    "absent-shooter", "final-not-stored", "certificate-not-stored", "action-not-stored",
+    "signature-unchecked", "impure-execution", "no-spam-delay", "private-address",
+    "final-not-stored", "certificate-not-stored", "action-not-stored",
     "draft-leaks-vote", "budget-per-member", "rebuy-miscounted", "sole-validator",
-    "old-snapshot-blamed", "wrong-sicbo-payout", "field-rule-ignored", "log-not-synced",
+    "wrong-sicbo-payout", "field-rule-ignored", "log-not-synced",
     "runtime-sends-first", "known-roll-rethrown", "notarized-block-dropped", "state-unchecked",
     "epoch-start-unchecked", "keys-unchecked",
 )  # fmt: skip
