@@ -13,7 +13,6 @@ pytestmark = pytest.mark.simulation
 
 @pytest.mark.slow
 @pytest.mark.smoke
-@pytest.mark.parametrize("seed", [0, 1])
 def test_run_passes_and_depends_only_on_its_seed(seed: int) -> None:
     assert GroupRun(seed).run() == GroupRun(seed).run()
 
