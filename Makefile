@@ -25,13 +25,13 @@ EXTENDED_CHECKS := check-js mypy-linux mypy-win32 mypy-darwin
 # The part of `make test-all` that `make test` leaves out. `STRICT=1` makes a missing program a failure.
 test-extended: programs
 	@$(MAKE) --no-print-directory -j4 $(EXTENDED_CHECKS)
-	$(PYTEST) -n auto $(BY_MODULE) $(REQUIRE_PROGRAMS) -m "not long and extended"
+	$(PYTEST) -n auto $(BY_MODULE) $(REQUIRE_PROGRAMS) -m extended
 
 REQUIRE_PROGRAMS := $(if $(STRICT),--require-programs)
 
 # The tests of `make test` without the smoke tests. They are CPU-bound, so use one worker per core.
 test-fast: $(VENV)/.test
-	$(PYTEST) -n logical --dist worksteal -m "not smoke and not long and not extended"
+	$(PYTEST) -n logical --dist worksteal -m "not smoke and not extended"
 
 # Installs the programs that the extended tests need, if it may. Otherwise it names them.
 programs: $(VENV)/.dev
@@ -39,7 +39,7 @@ programs: $(VENV)/.dev
 
 .PHONY: test-quick mypy-product
 test-quick: check-python
-	$(PYTEST) -n logical $(BY_MODULE) -m "not long and not extended"
+	$(PYTEST) -n logical $(BY_MODULE) -m "not extended"
 
 # It shares its cache with `mypy-linux`, which then has only the tests and benchmarks left to check.
 mypy-product: $(VENV)/.test
@@ -130,7 +130,7 @@ release-hunt: $(VENV)/.dev
 	  tests/node/game/craps/test_settles.py tests/simulated/test_stateful.py
 
 release-systems: $(VENV)/.dev
-	$(MAKE) test-windows ARGS="-n logical --dist worksteal -m 'not long and not simulation' $(WINDOWS_TESTS)"
+	$(MAKE) test-windows ARGS="-n logical --dist worksteal -m 'not simulation' $(WINDOWS_TESTS)"
 	$(MAKE) test-windows ARGS=--mixed-table
 	$(MAKE) test-dist $(WITH_NEWEST)
 	$(VENV)/$(NEWEST_PYTHON)/bin/python -m bench.startup --runs 9 --standalone dist/bitcraps-linux-x86_64

@@ -1,4 +1,4 @@
-# Linters, type checkers, the documentation site and the tests. The `long` tests run on Linux only.
+# Linters, type checkers, the documentation site and the tests.
 name: Test
 on:
   push:
@@ -36,7 +36,7 @@ jobs:
           if-no-files-found: error
 
   test:
-    name: Python ${{ matrix.python }} on ${{ matrix.os }} ${{ matrix.marks }}
+    name: Python ${{ matrix.python }} on ${{ matrix.os }}
     runs-on: ${{ matrix.os }}
     timeout-minutes: 60
     strategy:
@@ -44,7 +44,6 @@ jobs:
       matrix:
         include:
           - { os: ubuntu-24.04, python: "3.11", browser: /usr/bin/google-chrome }
-          - { os: ubuntu-24.04, python: "3.11", browser: /usr/bin/google-chrome, marks: long }
           - { os: ubuntu-24.04, python: "3.x", browser: /usr/bin/google-chrome } # the newest
           - os: macos-latest
             python: "3.13"
@@ -77,6 +76,4 @@ jobs:
           python -m pip install --require-hashes -r requirements.lock
           python -m pip install --require-hashes -r requirements-dev.lock
           python -m pip install --no-deps --no-build-isolation -e .
-      - run: >-
-          python -m pytest -q -n auto --dist loadfile --no-loadscope-reorder -rfEs
-          -m "${{ matrix.marks || 'not long' }}"
+      - run: python -m pytest -q -n auto --dist loadfile --no-loadscope-reorder -rfEs

@@ -19,7 +19,7 @@ PYTEST = (
     # From Python 3.12 on, `fork` warns about trio's idle threads. The child starts its own.
     "-W", "ignore:This process:DeprecationWarning",
 )  # fmt: skip
-"""The command of a worker. It includes the `long` tests."""
+"""The command of a worker."""
 
 
 def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
