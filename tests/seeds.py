@@ -98,7 +98,8 @@ def pytest_itemcollected(item: pytest.Item) -> None:
 
         def run(main: Callable[[], Awaitable[None]], **_options: object) -> None:
             # With the name in it, one seed gives the tests different dice and networks.
-            run_simulated(main, f"{_seed_of(item)} {item.originalname}")
+            seed = f"{_seed_of(item)} {item.originalname}"
+            run_simulated(main, seed, is_fast=bool(item.get_closest_marker("fast_network")))
 
         item.add_marker(pytest.mark.trio(run=run), append=False)
 

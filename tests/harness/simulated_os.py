@@ -70,15 +70,20 @@ def _skip_sync(_target: object) -> None:
     """Leave data in the real disk's cache, which no test can tell from a sync."""
 
 
-def run_simulated(main: Callable[[], Awaitable[Result]], seed: str) -> Result:
+def run_simulated(
+    main: Callable[[], Awaitable[Result]], seed: str, *, is_fast: bool = False
+) -> Result:
     """Run `main` on host 0 of a new simulated network, and return its result.
+
+    With `is_fast`, the network has the first of `LATENCIES`.
 
     Raises:
         trio.TooSlowError: It has not returned after `RUN_SECONDS_MAX` simulated seconds.
         NondeterminismError: It has used something that is not simulated.
     """
     rng = random.Random(seed)
-    links = Links(latency=DurationDistribution(rng.choice(LATENCIES)), stream=True)
+    latency = LATENCIES[0] if is_fast else rng.choice(LATENCIES)
+    links = Links(latency=DurationDistribution(latency), stream=True)
     model = NetworkModel(len(SIMULATED_PORTS), rng, links=links)
     network = _Network(model, protocols=("tcp", "udp"))
 

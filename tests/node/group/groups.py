@@ -177,6 +177,18 @@ async def together(*players: Player, after: str = "") -> TableView:
     return views[0]
 
 
+async def continue_with(*players: Player) -> TableView:
+    """Press Continue once each screen lists just these computers, and return a new view."""
+    names, old = {player.name for player in players}, (await players[0].view()).chain
+    asked = [await p.view(lambda view: {*view.next_game.computers} == names) for p in players]
+    # While one link replaces another, the latest screen lacks that peer.
+    for player, view in zip(players, asked, strict=True):
+        await player.control.call(NextGame(shown=view.next_game.shown))
+    view = await together(*players, after=old)
+    await until_playing(*players)
+    return view
+
+
 async def roll(shooter: Player) -> None:
     """Close betting, as soon as the validators have dealt."""
     while (await shooter.control.submit((Roll(0),)))[0].receipt.code:  # noqa: ASYNC110

@@ -34,6 +34,7 @@ from tests.english import english
 from tests.node.group.groups import (
     PARAMS,
     Player,
+    continue_with,
     end_game,
     party,
     player_names,
@@ -198,10 +199,7 @@ async def test_crashed_player_is_offered_the_continued_game_and_needs_no_approva
         assert cy.node.table is not None
         old = cy.node.table.runtime.table
         await cy.go_home()
-        for player in (ann, bob):
-            await player.view(lambda view: view.next_game.is_possible)
-            await player.control.call(NextGame())
-        await together(ann, bob, after=old.chain_id.hex())
+        await continue_with(ann, bob)
         cy.node.resume(cy.config, old)
         offer = (await cy.view(lambda view: view.offer)).offer
         assert offer is not None
@@ -298,7 +296,7 @@ async def test_phone_is_seated_at_the_next_table_although_its_host_is_gone(tmp_p
         old = (await cy.view(lambda view: "Gina" in player_names(view))).chain
         await ann.go_home()
         for player in (bob, cy):
-            view = await player.view(lambda view: view.next_game.is_possible)
+            view = await player.view(lambda view: len(view.next_game.computers) == 2)
             assert view.next_game.phones == ("Gina",)
             await player.control.call(NextGame(shown=view.next_game.shown))
         await together(bob, cy, after=old)

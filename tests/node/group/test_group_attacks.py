@@ -29,6 +29,7 @@ from tests.node.group.groups import (
     PARAMS,
     Party,
     Player,
+    continue_with,
     end_game,
     party,
     start,
@@ -292,10 +293,7 @@ async def test_no_link_leads_back_to_a_table_that_the_player_has_continued(
         ann, bob, mal = await group.table("Ann", "Bob", "Mal")
         old, link = table_of(mal).runtime.table, await mal.link()
         await mal.go_home()
-        for player in (ann, bob):
-            await player.view(lambda view: view.next_game.is_possible)
-            await player.control.call(NextGame())
-        await together(ann, bob, after=old.chain_id.hex())
+        await continue_with(ann, bob)
         new = table_of(bob).runtime.table
         for player in (ann, bob):
             await player.go_home()

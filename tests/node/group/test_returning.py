@@ -37,6 +37,7 @@ from tests.node.group.groups import (
     Party,
     Player,
     code_of,
+    continue_with,
     crash_when_storing,
     end_game,
     party,
@@ -44,7 +45,6 @@ from tests.node.group.groups import (
     start,
     table_of,
     together,
-    until_playing,
 )
 from tests.node.nodes import until
 
@@ -73,13 +73,7 @@ def resume(*players: Player) -> None:
 
 async def play_on(*players: Player) -> str:
     """Continue with just these computers, and return the new table's id."""
-    names, old = tuple(player.name for player in players), (await players[0].view()).chain
-    asked = [await p.view(lambda view: view.next_game.computers == names) for p in players]
-    # While one link replaces another, the latest screen lacks that peer.
-    for player, view in zip(players, asked, strict=True):
-        await player.control.call(NextGame(shown=view.next_game.shown))
-    view = await together(*players, after=old)
-    await until_playing(*players)
+    view = await continue_with(*players)
     await players[0].control.submit(
         (Sit(0),) if not table_of(players[0]).is_seated else (PASS_BET,)
     )

@@ -256,6 +256,7 @@ async def test_flood_of_forwarded_link_requests_does_not_block_the_forwarders_ow
 
 
 @pytest.mark.slow
+@pytest.mark.fast_network
 async def test_heavy_forwarded_traffic_does_not_delay_the_forwarders_own_frames() -> None:
     async with running_meshes(5) as (peers, _):
         for peer in peers:

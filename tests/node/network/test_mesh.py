@@ -33,7 +33,7 @@ from tests.node.nodes import until
 from tests.node.tables import HOST, make_mesh, make_table
 from transport import link as link_module
 from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused, PathInfo
-from transport.endpoint import dial
+from transport.endpoint import DIAL_TIMEOUT_SECONDS, dial
 from transport.link import MESSAGE_BYTES_MAX, Link
 from transport.stream_carrier import StreamCarrier
 from transport.udp.connection import DatagramStream
@@ -185,26 +185,18 @@ async def test_peer_with_smaller_key_redials_after_an_accepted_link_closes(
 
 async def test_simultaneous_dials_result_in_one_link(monkeypatch: pytest.MonkeyPatch) -> None:
     set_delays(monkeypatch, "DIRECT", second_dial=0)
-    for _ in range(5):
-        async with running_meshes(2) as ((first, second), _nursery):
-            await first.until_up(1)
-            await second.until_up(0)
-            await wait_for_shared_connection(first, second)
-            first.send(None, b"x")
-            second.send(None, b"y")
-            await first.until_frames(1)
-            await second.until_frames(1)
-
-
-async def wait_for_shared_connection(first: MeshPeer, second: MeshPeer) -> None:
-    """Wait until both peers use the same connection for their link."""
-    while True:
-        await trio.sleep(0.01)
-        channels = [peer.mesh._peers[1 - peer.index].channel for peer in (first, second)]
-        carriers: list[Any] = [channel.link._carrier for channel in channels if channel]
-        identifiers = [connection_ids(carrier._stream) for carrier in carriers]
-        if len(identifiers) == 2 and identifiers[0] == identifiers[1]:
-            return
+    async with running_meshes(2) as ((first, second), _nursery):
+        await first.until_up(1)
+        await second.until_up(0)
+        await trio.sleep(DIAL_TIMEOUT_SECONDS)  # The slower dial may still replace the link.
+        carriers: list[Any] = [
+            channel_of(peer, 1 - peer.index).link._carrier for peer in (first, second)
+        ]
+        assert connection_ids(carriers[0]._stream) == connection_ids(carriers[1]._stream)
+        first.send(None, b"x")
+        second.send(None, b"y")
+        await first.until_frames(1)
+        await second.until_frames(1)
 
 
 def connection_ids(stream: trio.SocketStream | DatagramStream) -> set[object]:

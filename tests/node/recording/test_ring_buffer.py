@@ -1,6 +1,5 @@
 """Recording files are size-limited, hash-chained and readable after any kind of crash."""
 
-import time
 from contextlib import closing
 from pathlib import Path
 
@@ -19,6 +18,7 @@ from node.recording.ring_buffer import (
     read_entries,
     ring_files,
 )
+from tests.work import count_lines
 
 
 def deadline_input(ms: int, size: int = 0) -> Input:
@@ -115,11 +115,11 @@ def test_zeroed_file_tail_is_read_quickly_and_gives_at_most_one_gap(tmp_path: Pa
     (path,) = ring_files(tmp_path / RING_DIR)
     data = path.read_bytes()
     path.write_bytes(data[:1_500_000] + bytes(len(data) - 1_500_000))
-    began = time.process_time()
     first, *gaps = read(tmp_path)
     assert first == deadline_input(0, 1_000_000)
     assert len(gaps) <= 1
-    assert time.process_time() - began < 1  # Repairing every bad length would take minutes.
+    # Repairing every bad length would take minutes.
+    assert count_lines(lambda: read(tmp_path)) < 10_000
 
 
 def test_corrupt_segment_is_a_gap_and_later_segments_are_read(tmp_path: Path) -> None:

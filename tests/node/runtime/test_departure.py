@@ -13,7 +13,13 @@ from node.control.requests import LeaveReply, LeaveTable
 from node.errors import NoTableError
 from node.runtime.reporting import table_view
 from node.terminal.status_text import QUIT_STOPS_NODE
-from tests.node.runtime.members import FullMember, running_full_members, sit_and_bet, wait_for_view
+from tests.node.runtime.members import (
+    FullMember,
+    running_full_members,
+    sit_and_bet,
+    wait_for_agreement,
+    wait_for_view,
+)
 from tests.node.terminal.driver import TerminalDriver
 from tests.node.view_fixtures import RULES
 
@@ -82,7 +88,7 @@ async def test_one_of_two_who_leaves_is_absent_and_the_bets_stay_up(tmp_path: Pa
     async with running_full_members(tmp_path, 2) as (members, _):
         await wait_for_links(members)
         await sit_and_bet(members)
-        before = table_view(members[1].runtime)
+        _, before = await wait_for_agreement(members)
         assert await Control(members[1].node).call(LeaveTable()) == LeaveReply()
         view = await Control(members[0].node).wait_for_view(lambda v: v.next_game.is_possible)
         assert (view.ended, view.layout, view.voters) == (False, before.layout, before.voters)
