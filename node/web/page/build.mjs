@@ -5,13 +5,13 @@
  *   --check        Fail if that would change anything.
  *   --watch DIR    Write a bundle with source maps to DIR after each change. The arguments after
  *                  `--` are a command to run meanwhile, whose nodes serve that bundle.
- *   --modules DIR  Write a page to DIR whose modules a test can import by their paths.
+ *   --modules DIR  Write a page to DIR whose modules a test can `import()` by their paths.
  */
 
 import { spawn } from "node:child_process";
 import { createHash } from "node:crypto";
 import { mkdirSync, readdirSync, readFileSync, rmSync, watch, writeFileSync } from "node:fs";
-import { dirname, join, resolve } from "node:path";
+import { dirname, join, posix, resolve } from "node:path";
 import { fileURLToPath } from "node:url";
 import { parseArgs } from "node:util";
 import { build } from "esbuild";
@@ -30,6 +30,7 @@ const ENTRY_POINTS = {
   "worker.js": "verify/verify_worker.js",
 };
 const COPIED = ["index.html", "icon.svg"];
+const ALL_MODULES = "modules/all.js";
 /** The oldest browsers that `isBrowserSupported` in main.js accepts. */
 const BROWSERS = ["chrome108", "firefox121", "safari15.5"];
 
@@ -100,17 +101,26 @@ async function buildShipped() {
   return files.set("build.sha256", `${sha256(lines.sort().join(""))}\n`);
 }
 
-/** Each module includes its libraries, and imports the page's other modules as its source does. */
+/**
+ * All modules are in one bundle, which loads much faster than a file for each. A module still runs
+ * only once it is imported. The file at its path is a thenable, so `import()` resolves to the module.
+ */
 async function buildModules() {
   const files = await buildPage({});
-  const setup = (plugin) =>
-    plugin.onResolve({ filter: /^\./ }, ({ path, importer }) =>
-      importer.startsWith(SOURCE) ? { path, external: true } : undefined,
-    );
-  for (const name of sourceNames().filter((each) => each.endsWith(".js")))
-    files.set(name, (await bundle(name, { plugins: [{ name: "keep-modules", setup }] })).text);
+  const names = sourceNames().filter((name) => name.endsWith(".js"));
+  const loaders = names.map((name) => `"${name}": () => import("./${name}")`);
+  const stdin = { contents: `export default { ${loaders} };`, resolveDir: SOURCE };
+  files.set(ALL_MODULES, (await bundle("", { entryPoints: [], stdin })).text);
+  const importAll = (name) =>
+    `import all from "./${posix.relative(posix.dirname(name), ALL_MODULES)}";\n`;
+  for (const name of names) {
+    const then = `export const then = (...callbacks) => all["${name}"]().then(...callbacks);`;
+    files.set(name, importAll(name) + then);
+  }
   // An entry point runs as a part of the HTML, so its imports are relative to that.
-  return files.set("site.js", `import "./site/install.js";\n${files.get("main.js")}`);
+  for (const name of ["main.js", "site.js"])
+    files.set(name, `${importAll(name)}all["${ENTRY_POINTS[name]}"]();`);
+  return files;
 }
 
 function write(directory, files) {

@@ -11,11 +11,11 @@ from tests.node.web.conftest import serve_modules
 pytestmark = pytest.mark.extended
 
 PAGE_JS = """
-import * as cues from "./ui/cues.js";
-import { h, patch } from "./ui/dom.js";
-import { keepAwake } from "./ui/wake_lock.js";
-import { onRedraw, redraw } from "./lib/store.js";
-import { useLanguage } from "./texts/catalog.js";
+const cues = await import("./ui/cues.js");
+const { h, patch } = await import("./ui/dom.js");
+const { keepAwake } = await import("./ui/wake_lock.js");
+const { onRedraw, redraw } = await import("./lib/store.js");
+const { useLanguage } = await import("./texts/catalog.js");
 
 // Record the calls to browser functions whose effects a test cannot observe.
 Object.assign(window, { cues, keepAwake, vibrations: [], sounds: [], locks: [] });
