@@ -21,6 +21,7 @@ from tests.node.processes import messages, wait_until
 from tests.node.web.live_client import LiveClient
 
 TIMEOUT_SECONDS = 40
+BITCRAPS = (sys.executable, "-m", "node")
 LISTEN = "127.0.0.1:0"
 State = dict[str, Any]
 UNTIMED_RULES = {"betting_min_ms": "0", "betting_max_ms": "3600000", "absent_ms": "3600000"}
@@ -54,7 +55,7 @@ class App:
     def spawn(self, *options: str) -> subprocess.Popen[str]:
         """Start `bitcraps app` with pipes as its standard output and error."""
         return QuickPopen(
-            [sys.executable, "-m", "node", "app", *options],
+            [*BITCRAPS, "app", *options],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             stderr=subprocess.PIPE,
@@ -172,7 +173,7 @@ def running_app(data_dir: Path, *options: str, has_key: bool = True) -> Iterator
 
 @contextmanager
 def double_click(
-    tmp_path: Path, data_dir: Path, command: Sequence[str] = (sys.executable, "-m", "node")
+    tmp_path: Path, data_dir: Path, command: Sequence[str] = BITCRAPS
 ) -> Iterator[tuple[subprocess.Popen[str], Callable[[], str]]]:
     """Run plain `bitcraps`. Yield it, and a function that returns the next link that it opens."""
     browser, opened = tmp_path / "browser", tmp_path / "opened"

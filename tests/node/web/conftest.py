@@ -28,6 +28,7 @@ from node.storage.keystore import Keys
 from node.web.static_files import PAGE_VARIABLE, assemble_page, read_build
 from tests.fork_server import QuickPopen
 from tests.harness.ports import free_ports
+from tests.node.processes import wait_until
 from tests.node.web.apps import App, create_player, running_app
 from tests.node.web.live_client import LiveClient
 
@@ -42,6 +43,7 @@ CONNECTIONS_PER_BROWSER = 6
 NETWORK_ERROR = re.compile("net::ERR_|Connection closed before receiving a handshake response")
 """What Chromium logs for a request or a WebSocket whose connection fails."""
 BITCRAPS = (sys.executable, "-m", "node")
+HASTY_NODE = "tests.node.web.hasty_node"
 GUEST_INVITES: dict[str, str] = {}
 """The guest invite of each guest server that a fixture has started, by the server's URL."""
 ROLLED_BY_ANNA = "Rolled by Anna’s computer"
@@ -115,6 +117,13 @@ def roll_count(address: str) -> int:
     request = Request(f"{base}api/v1/table", headers={"Authorization": f"Bearer {secret}"})
     with urlopen(request) as response:
         return int(json.load(response)["view"]["rolls"])
+
+
+@pytest.fixture
+def hasty_nodes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let this test's nodes start a next game alone at once. They take longer to start."""
+    for module in __name__, App.__module__:
+        monkeypatch.setattr(f"{module}.BITCRAPS", (sys.executable, "-m", HASTY_NODE))
 
 
 @pytest.fixture(scope="module")
@@ -200,6 +209,17 @@ def listening_ports(process: int) -> set[int]:
     }
 
 
+@contextmanager
+def suspended(node: subprocess.Popen[str]) -> Iterator[None]:
+    """Stop a node's process for the duration of the block."""
+    process = psutil.Process(node.pid)
+    process.suspend()
+    try:
+        yield
+    finally:
+        process.resume()
+
+
 class FourNodeTable(NamedTuple):
     """A table of four nodes, keyed by player name. All of them run guest servers."""
 
@@ -274,10 +294,14 @@ def visit(browser: Browser) -> Iterator[Visit]:
 
 ROUNDS_MAX = 600
 """Rounds of taps before `play_one_roll` gives up. They take at least a minute."""
-TAP_JS = """(primary) => {
+TAP_JS = """(primary, rolls) => {
+  const shown = Number(document.querySelector("#dice .die")?.id.split("-")[1]);
+  if (shown > (rolls ?? Infinity)) return;
   const mustPick = primary.textContent.startsWith("Tap a card");
-  document.getElementById(mustPick ? "bet-field" : "primary")?.click();
+  const button = document.getElementById(mustPick ? "bet-field" : "primary");
+  if (button?.checkVisibility() && !button.matches("[aria-disabled=true]")) button.click();
 }"""
+"""Taps the primary button if the page offers it, unless the page shows more than `rolls` rolls."""
 
 
 def play_one_roll(address: str, *players: Page) -> None:
@@ -288,12 +312,22 @@ def play_one_roll(address: str, *players: Page) -> None:
     before = roll_count(address)
     for _ in range(ROUNDS_MAX):
         for player in players:
-            player.locator("#primary").evaluate(TAP_JS)
+            player.locator("#primary").evaluate(TAP_JS, before)
         players[0].wait_for_timeout(100)
         if roll_count(address) != before:
             return
     labels = [player.locator("#primary").inner_text() for player in players]
     pytest.fail(f"no roll happened; primary buttons: {labels}")
+
+
+def roll_without_page(address: str) -> None:
+    """Let the owner of an `UNTIMED` table bet on Pass if she can, and roll once."""
+    before = roll_count(address)
+    with LiveClient(address) as client:
+        client.call("operations", operations={"op": "sit"})
+        client.call("operations", operations={"op": "bet", "bet": "pass", "amount": 5})
+        wait_until(lambda: not client.call("operations", operations={"op": "roll"})[0]["refused"])
+    wait_until(lambda: roll_count(address) > before)
 
 
 @pytest.fixture

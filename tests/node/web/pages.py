@@ -30,5 +30,14 @@ def press(page: Page, name: str) -> None:
     page.get_by_role("button", name=name, exact=True).click()
 
 
+def skip_ahead(page: Page, ms: int) -> None:
+    """Advance the page's monotonic clock. No timer fires early, so no connection times out."""
+    script = """(ms) => {
+      const now = performance.now.bind(performance);
+      performance.now = () => now() + ms;
+    }"""
+    page.evaluate(script, ms)
+
+
 def shows(page: Page, heading: str) -> None:
     expect(page.get_by_role("heading", name=heading)).to_be_visible()

@@ -1,9 +1,10 @@
 """Take a seat from a guest's page, and follow that page to other computers."""
 
 from collections.abc import Iterator
+from contextlib import contextmanager
 
 import pytest
-from playwright.sync_api import Browser, Page, expect
+from playwright.sync_api import Browser, Page, StorageState, expect
 
 from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.conftest import GUEST_INVITES, PHONE, TAP_JS, Party, Visit
@@ -74,27 +75,28 @@ def seated(visit: Visit, party: Party, name: str) -> Page:
     return phone
 
 
+@contextmanager
+def open_phone(browser: Browser, storage: StorageState | None = None) -> Iterator[Page]:
+    """Yield an empty tab that accepts the test certificates. A JavaScript error fails the test."""
+    errors: list[str] = []
+    with browser.new_context(
+        viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True, storage_state=storage
+    ) as context:
+        context.set_default_timeout(TIMEOUT_MS)
+        context.on("weberror", lambda error: errors.append(str(error.error)))
+        yield context.new_page()
+    assert errors == []
+
+
 @pytest.fixture
 def remote(browser: Browser) -> Iterator[Page]:
-    """A phone that accepts the test certificates. A JavaScript error fails the test."""
-    errors: list[str] = []
-    with browser.new_context(
-        viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True
-    ) as context:
-        context.set_default_timeout(TIMEOUT_MS)
-        context.on("weberror", lambda error: errors.append(str(error.error)))
-        yield context.new_page()
-    assert errors == []
+    """A tab of `open_phone`."""
+    with open_phone(browser) as page:
+        yield page
 
 
 @pytest.fixture
-def phone(browser: Browser, site: str) -> Iterator[Page]:  # It closes before the site.
-    """An empty tab that accepts the test certificates. A JavaScript error fails the test."""
-    errors: list[str] = []
-    with browser.new_context(
-        viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True
-    ) as context:
-        context.set_default_timeout(TIMEOUT_MS)
-        context.on("weberror", lambda error: errors.append(str(error.error)))
-        yield context.new_page()
-    assert errors == []
+def phone(browser: Browser, site: str) -> Iterator[Page]:
+    """A tab of `open_phone`, which closes before the site."""
+    with open_phone(browser) as page:
+        yield page

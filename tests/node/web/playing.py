@@ -62,6 +62,13 @@ def tap(wire: Interceptor, chips: int, kind: str = "action") -> None:
     assert "error" not in wire.page.evaluate(ROUND_TRIP_JS)
 
 
+def assert_results(page: Page, accepted: list[bool], stake: int) -> None:
+    """Wait for the result of each `tap`, and for this stake on the field."""
+    page.wait_for_function("() => !accepted.includes(null)")
+    assert page.evaluate("accepted") == accepted
+    expect(page.locator("#bet-field .my-chip")).to_have_text(str(stake))
+
+
 def place_first_bet(page: Page) -> None:
     expect(page.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(page, 5)

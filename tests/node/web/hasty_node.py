@@ -1,0 +1,9 @@
+"""Runs `bitcraps`, but a computer that is alone does not look for others before its next game."""
+
+from unittest.mock import patch
+
+from node.__main__ import main
+
+if __name__ == "__main__":
+    with patch("node.group.table_place.ALONE_SECONDS", 0):
+        main()
