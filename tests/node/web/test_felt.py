@@ -2,45 +2,33 @@
 
 import re
 from pathlib import Path
-from typing import Literal
 
 import msgspec
 import pytest
-from playwright.sync_api import FloatRect, Locator, Page, ViewportSize, expect
+from playwright.sync_api import FloatRect, Locator, Page, expect
 
 from node.game.registry import SICBO, encode_choice
 from tests.node.web.accessibility import accessibility_problems
 from tests.node.web.conftest import PHONE, UNTIMED, Visit, single_node_table
-from tests.node.web.playing import TAP_ALL_JS, Press, roll_once, sit, stack
+from tests.node.web.layout import SMALL, WIDE
+from tests.node.web.playing import TAP_ALL_JS, roll_once, sit, stack
+from tests.node.web.staged_games import show_game
+from tests.node.web.staged_tables import FULL_TABLE, Open, show
+
+__all__ = ["show"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
-SMALL = ViewportSize(width=320, height=640)
-WIDE = ViewportSize(width=1280, height=800)
 COMMON_BETS = (
     *(f"place-{number}" for number in (4, 5, 6, 8, 9, 10)),
     "pass", "dont", "come", "dontcome", "field", "odds"
 )  # fmt: skip
 TOUCH_TARGET_PX = 44
 """Minimum size of a touch target, in pixels."""
-ROLLS_MAX = 60
-"""Generous limit: about every second come-out roll sets a point, and every fourth roll decides
-it.
-"""
 
 
 def bet_button(page: Page, name: str) -> Locator:
     return page.locator(f"#bet-{name.replace(' ', '-')}:visible")
-
-
-def roll_until(page: Page, *, point: bool, press: Press = Locator.click) -> None:
-    """Roll until the puck is on if `point` is True, or off if it is False."""
-    puck = page.locator("#puck")
-    for _ in range(ROLLS_MAX):
-        if (puck.get_attribute("class") == "is-on") == point:
-            return
-        roll_once(page, press)
-    raise AssertionError(f"the puck is not {'on' if point else 'off'} after {ROLLS_MAX} rolls")
 
 
 def toast_after_tap(page: Page, name: str) -> Locator:
@@ -49,15 +37,14 @@ def toast_after_tap(page: Page, name: str) -> Locator:
     return page.locator("body > .toast")
 
 
-def test_every_kind_of_bet_can_be_placed_and_undone(page: Page) -> None:
-    page.set_viewport_size(WIDE)
-    sit(page)
-    roll_until(page, point=False)
+def test_every_kind_of_bet_can_be_placed_and_undone(show: Open) -> None:
+    page = show_game(show, (2, 4))
     expect(toast_after_tap(page, "come")).to_have_text("Come opens once the point is set.")
     chips = "#felt [data-bet] .my-chip, #sheet .my-chip"
     tested = {"put", "odds"}  # A put bet cannot be taken down, and odds open a sheet.
     for point in (False, True):
-        roll_until(page, point=point)
+        if point:
+            roll_once(page)
         page.locator("#more").click()
         before, chip_count = stack(page), page.locator(chips).count()
         areas = page.locator("[data-bet]:not([aria-disabled])")
@@ -80,21 +67,20 @@ def test_every_kind_of_bet_can_be_placed_and_undone(page: Page) -> None:
 
 def test_press_undo_take_down_and_explain_tools_work_on_bets(page: Page) -> None:
     sit(page)
-    roll_until(page, point=True)
     eight, chip = bet_button(page, "place 8"), bet_button(page, "place 8").locator(".my-chip")
     toast = page.locator("body > .toast")
     eight.click()  # Place 8 needs a multiple of 6, so the chip of 5 is rounded.
     expect(toast).to_have_text("Rounded to 6 for a full payout.")
     page.locator("#tool-press").click()
     eight.click()
-    expect(chip).to_have_text("12")
+    expect(chip).to_have_text("OFF12")
     page.locator("#tool-undo").click()
-    expect(chip).to_have_text("6")
+    expect(chip).to_have_text("OFF6")
     page.locator("#tool-down").click()
     eight.click()
     expect(chip).to_have_count(0)
     page.locator("#tool-undo").click()  # Restores the bet that was taken down.
-    expect(chip).to_have_text("6")
+    expect(chip).to_have_text("OFF6")
     expect(chip).to_have_class("my-chip p0")
     page.locator("#tool-explain").click()
     page.route("**/odds?*", lambda route: route.abort(), times=1)  # The sheet asks again.
@@ -104,22 +90,28 @@ def test_press_undo_take_down_and_explain_tools_work_on_bets(page: Page) -> None
     expect(sheet).to_contain_text("House edge 1.52% On average you lose about 1 chip for every 66")
     sheet.get_by_role("button", name="Take it down").click()
     expect(chip).to_have_count(0)
+    page.locator(".trust").click()
+    # The owner's node signs, so this page has no action of its own to verify.
+    expect(sheet).to_contain_text(re.compile(r"6 on Place 8, placed before roll 1\.$"))
 
+
+def test_page_says_why_a_bet_cannot_change_once_the_point_is_set(show: Open) -> None:
+    page = show_game(show, (2, 4))
+    roll_once(page)
     expect(toast_after_tap(page, "dont")).to_have_text(
         "Don’t Pass opens again on the next come-out roll."
     )
-    bet_button(page, "odds").click()  # The odds limit for a pass bet of 5 is 15 to 25.
-    sheet.get_by_role("button", name=re.compile("^Max (15|20|25) wins 30$")).click()
+    bet_button(page, "odds").click()
+    page.get_by_role("button", name="Max 25 wins 30").click()
     expect(bet_button(page, "odds").locator(".my-chip")).to_have_class("my-chip p0")
-    expect(toast_after_tap(page, "odds")).to_have_text(re.compile(r"^Max bet here is (15|20|25)\."))
+    expect(toast_after_tap(page, "odds")).to_contain_text("Max bet here is 25.")
     page.locator("#tool-down").click()
     expect(toast_after_tap(page, "pass")).to_contain_text("it stays up until it is decided")
-    page.locator(".trust").click()
-    # The owner's node signs, so this page has no action of its own to verify.
-    expect(sheet).to_contain_text(re.compile(r"\d+ on Odds, placed before roll \d+\.$"))
 
 
-def test_hand_can_be_played_with_keyboard_only(page: Page) -> None:
+def test_hand_can_be_played_with_keyboard_only(show: Open) -> None:
+    page = show_game(show, (2, 4), (3, 4))
+    page.set_viewport_size(PHONE)
     keyboard = page.keyboard
 
     def press(target: Locator) -> None:
@@ -131,9 +123,6 @@ def test_hand_can_be_played_with_keyboard_only(page: Page) -> None:
             keyboard.press("Tab")
         raise AssertionError("the element is not reachable with Tab")
 
-    if "Sit down" in page.locator("#primary").inner_text():
-        press(page.locator("#primary"))
-    roll_until(page, point=False, press=press)
     field = bet_button(page, "field")
     press(bet_button(page, "place 4"))
     keyboard.press("ArrowRight")
@@ -149,23 +138,24 @@ def test_hand_can_be_played_with_keyboard_only(page: Page) -> None:
     keyboard.press("u")
     expect(field.locator(".my-chip")).to_have_text("25")
     keyboard.press("i")
-    expect(page.locator("#sheet")).to_contain_text("House edge")
+    expect(page.locator("#sheet")).to_contain_text("Your bet: 25")
     keyboard.press("Escape")
     expect(field).to_be_focused()
     keyboard.press("Delete")
     expect(field.locator(".my-chip")).to_have_count(0)
-    roll_until(page, point=True, press=press)
-    roll_until(page, point=False, press=press)
+    for _ in range(2):
+        roll_once(page, press)
     # The live region announces both the roll and the player's result.
     live_region = page.get_by_role("status").filter(has=page.locator("#headline"))
-    expect(live_region).to_contain_text(re.compile(r"Winner, front line!|Seven out!"))
-    expect(live_region).to_contain_text(re.compile(r"You (won|lost|broke even)"))
+    expect(live_region).to_contain_text("Seven out!")
+    expect(live_region).to_contain_text("You lost")
 
 
-def test_common_bets_are_visible_and_tappable_at_all_screen_sizes(page: Page) -> None:
-    sit(page)
+def test_common_bets_are_visible_and_tappable_at_all_screen_sizes(show: Open) -> None:
+    page = show_game(show, (2, 4))
     for point in (False, True):
-        roll_until(page, point=point)
+        if point:
+            roll_once(page)
         for size in (SMALL, PHONE, WIDE):
             page.set_viewport_size(size)
             assert page.evaluate("document.documentElement.scrollWidth") == size["width"]
@@ -184,50 +174,17 @@ def bounding_box(page: Page, selector: str) -> FloatRect:
     return bounds
 
 
-@pytest.mark.long
-def test_main_screens_have_no_accessibility_violations(page: Page) -> None:
-    sit(page)
-    while page.locator("#history li").count() < 2:
-        roll_once(page)
-    problems: list[str] = []
-
-    def check(screen: str) -> None:
-        if report := accessibility_problems(page):
-            problems.append(f"{scheme}, {screen}: {report}")
-
-    schemes: tuple[Literal["dark", "light"], ...] = ("dark", "light")
-    for scheme in schemes:
-        page.emulate_media(color_scheme=scheme, reduced_motion="reduce")
-        page.set_viewport_size(WIDE)
-        check("wide")
-        page.set_viewport_size(PHONE)
-        check("phone")
-        for opener in (
-            "#more",
-            "#my-bets",
-            "#open-players",
-            ".trust",
-            "#bar .table",
-            "#history button",
-        ):
-            page.locator(opener).click()
-            check(opener)
-            page.keyboard.press("Escape")
-    assert problems == []
-
-
-def test_earlier_roll_can_be_opened_and_verified(page: Page) -> None:
-    sit(page)
-    while page.locator("#history li").count() < 2:
-        roll_once(page)
-    page.locator("#history button").click()
-    sheet = page.locator("#sheet")
-    title = sheet.locator("h2").inner_text()
-    assert re.match(r"Roll \d+: [1-6] and [1-6], total \d+", title)
-    page.get_by_role("button", name="Earlier").click()
-    expect(sheet.locator("h2")).not_to_have_text(title)
-    page.get_by_role("button", name="Verify this roll").click()
-    expect(sheet.locator(".verify-result")).to_contain_text("the house made it")
+def test_table_and_its_sheets_are_accessible_in_the_dark_scheme(show: Open) -> None:
+    """All other tests use the light scheme."""
+    page = show(FULL_TABLE)
+    page.emulate_media(color_scheme="dark")
+    page.set_viewport_size(PHONE)
+    problems = {"table": accessibility_problems(page)}
+    for opener in ("#more", "#my-bets", ".trust"):
+        page.locator(opener).click()
+        problems[opener] = accessibility_problems(page)
+        page.keyboard.press("Escape")
+    assert not any(problems.values()), str(problems)
 
 
 def test_sic_bo_can_be_played_and_verified_in_the_browser(visit: Visit, tmp_path: Path) -> None:
