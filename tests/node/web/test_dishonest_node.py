@@ -1,10 +1,12 @@
 """What an unmodified page from the static site signs and shows for a node that lies to it."""
 
 import json
+import math
 import re
 from base64 import b64decode
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import contextmanager
 from pathlib import Path
 from queue import Queue
 from typing import Any
@@ -12,7 +14,7 @@ from typing import Any
 import pytest
 import trio
 from msgspec.structs import replace
-from playwright.sync_api import Locator, Page, expect
+from playwright.sync_api import Browser, Locator, Page, StorageState, expect
 from typing_extensions import override
 
 from consensus.crypto.signing import parse_envelope
@@ -26,19 +28,19 @@ from node.storage.internet import InternetOptions
 from node.web.guests.server import GuestServer
 from node.web.http.channel import Channel, Message, Piece, text_of
 from node.web.http.server import HttpRequest, Identify, Response, Upgrade
-from tests.harness.servers import Server
+from tests.harness.servers import Authority, running_mosquitto
 from tests.node.web.apps import TIMEOUT_SECONDS
+from tests.node.web.conftest import UNTIMED
 from tests.node.web.guest_host import GuestHost, hosting_lobby
 from tests.node.web.pages import shows
-from tests.node.web.phones import VERIFIED, ask_for_seat, phone
+from tests.node.web.phones import VERIFIED, ask_for_seat, open_phone
 from tests.node.web.playing import bet_on_field
-from tests.node.web.sites import site
+from tests.node.web.sites import serving_site
 
-__all__ = ["phone", "site"]
-
-pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
+pytestmark = [pytest.mark.extended, pytest.mark.page_modules, pytest.mark.needs("servers")]
 
 HONEST_API = GuestServer.handle_api
+ROLLED = re.compile(r"^Rolled by")
 Forge = Callable[[Any], object]
 
 
@@ -73,22 +75,34 @@ class Liar:
     async def _send_states(
         self, server: GuestServer, request: HttpRequest, channel: "LyingChannel"
     ) -> None:
+        """Send a false state for each true one, and for each new lie."""
+        page, told = self.page, None
         await channel.is_at_table.wait()
-        while True:
-            key = channel.key
-            get_table = replace(request, path="/api/v1/table", query=f"as={key}")
-            response = await HONEST_API(server, get_table)
-            assert isinstance(response, Response)
-            if response.status == 200 and not channel.inner.is_behind:
-                state, (number, forge) = json.loads(response.body), self._lie
-                state["view"]["table"] = f"Lie {number}"
-                forge(state)
-                channel.forge(type="table", patch=state, reset=True, key=key)
-            await trio.sleep(0.25)
+        while page is self.page:  # A closed page would use up the node's share of the broker.
+            due = key, _, (number, forge) = channel.key, channel.withheld, self._lie
+            if due != told and not channel.inner.is_behind:
+                get_table = replace(request, path="/api/v1/table", query=f"as={key}")
+                response = await HONEST_API(server, get_table)
+                assert isinstance(response, Response)
+                if response.status == 200:
+                    state, told = json.loads(response.body), due
+                    state["view"]["table"] = f"Lie {number}"
+                    forge(state)
+                    channel.forge(type="table", patch=state, reset=True, key=key)
+            await trio.sleep(0.02)
+
+    def start_over(self, page: Page) -> None:
+        """Tell the truth again, to another page."""
+        self.page, self.replies, self.requests = page, {}, Queue()
+        self.begin(lambda _state: None)
+
+    def begin(self, forge: Forge) -> None:
+        """Change every state from now on."""
+        self._lie = (self._lie[0] + 1, forge)
 
     def tell(self, forge: Forge, shown: str = "") -> None:
-        """Change every state from now on, and wait for one. `shown` is its false table name."""
-        self._lie = (self._lie[0] + 1, forge)
+        """Begin a lie, and wait until the page shows it. `shown` is its false table name."""
+        self.begin(forge)
         expect(self.page.locator("#bar")).to_contain_text(shown or f"Lie {self._lie[0]}")
 
     def signed_by(self, button: Locator) -> object:
@@ -107,6 +121,7 @@ class LyingChannel(Channel):
         super().__init__(inner.ticket)
         self.inner, self._liar = inner, liar
         self.key = ""
+        self.withheld = 0
         self.is_at_table = trio.Event()
 
     def forge(self, **message: object) -> None:
@@ -124,6 +139,7 @@ class LyingChannel(Channel):
     @override
     def send(self, message: Message) -> None:
         if json.loads(text_of(message))["type"] == "table":
+            self.withheld += 1
             self.is_at_table.set()
         else:
             self.inner.send(message)
@@ -139,28 +155,36 @@ class LyingChannel(Channel):
             self.forge(type="reply", id=request["id"], result=self._liar.replies[request["type"]])
 
 
-@pytest.fixture
-def liar(
-    phone: Page,
-    site: str,
-    mosquitto: Server,
-    tmp_path: Path,
-    monkeypatch: pytest.MonkeyPatch,
-) -> Iterator[Liar]:
-    """Ben is seated at a table whose only node has not lied yet."""
+@pytest.fixture(scope="module")
+def internet(tmp_path_factory: pytest.TempPathFactory) -> Iterator[InternetOptions]:
+    """A broker and a site."""
+    directory = tmp_path_factory.mktemp("internet")
+    authority = Authority(directory / "authority")
+    with (
+        pytest.MonkeyPatch.context() as patch,
+        running_mosquitto(authority) as broker,
+        serving_site(authority, directory / "www") as site,
+    ):
+        patch.setenv("SSL_CERT_FILE", str(authority.file))
+        yield InternetOptions(enabled=True, relays=(broker.url,), site=site)
+
+
+@contextmanager
+def lying_table(phone: Page, internet: InternetOptions, directory: Path) -> Iterator[Liar]:
+    """Seat Ben at a table whose only node has not lied yet."""
     liar, done = Liar(phone), trio.Event()
-    monkeypatch.setattr(GuestServer, "handle_api", lambda *arguments: liar.answer(*arguments))  # noqa: PLW0108  (it must bind)
     started: Queue[tuple[GuestHost, str, trio.lowlevel.TrioToken]] = Queue()
 
     async def run() -> None:
-        internet = InternetOptions(enabled=True, relays=(mosquitto.url,), site=site)
-        async with hosting_lobby(tmp_path / "anna", internet, 5 * TIMEOUT_SECONDS) as host:
+        async with hosting_lobby(directory, internet, math.inf, UNTIMED) as host:
             place = await host.node.place()
             link = site_link(place.internet, place.group.identity, place.group.secret)
             started.put((host, link, trio.lowlevel.current_trio_token()))
             await done.wait()
 
-    with ThreadPoolExecutor(1) as thread:  # Playwright's event loop occupies this thread.
+    # Playwright's event loop occupies this thread.
+    with pytest.MonkeyPatch.context() as patch, ThreadPoolExecutor(1) as thread:
+        patch.setattr(GuestServer, "handle_api", lambda *arguments: liar.answer(*arguments))  # noqa: PLW0108  (it must bind)
         running = thread.submit(trio.run, run)
         host, link, loop = started.get(timeout=TIMEOUT_SECONDS)
         try:
@@ -172,6 +196,39 @@ def liar(
         finally:
             loop.run_sync_soon(done.set)
         running.result()
+
+
+@pytest.fixture
+def first_liar(browser: Browser, internet: InternetOptions, tmp_path: Path) -> Iterator[Liar]:
+    """A new table before its first roll."""
+    with open_phone(browser) as phone, lying_table(phone, internet, tmp_path / "anna") as liar:
+        yield liar
+
+
+@pytest.fixture(scope="module")
+def rolled_table(
+    browser: Browser, internet: InternetOptions, data_dir: Path
+) -> Iterator[tuple[Liar, str, StorageState]]:
+    """A table at which Ben has rolled once, the link to it, and what his browser has stored."""
+    with open_phone(browser) as phone, lying_table(phone, internet, data_dir) as liar:
+        link = phone.url
+        phone.locator("#primary", has_text="on Pass").click()
+        phone.locator("#primary", has_text="Roll the dice").click()
+        expect(phone.locator("#history li")).to_have_attribute("title", ROLLED)
+        storage = phone.context.storage_state()
+        phone.close()
+        yield liar, link, storage
+
+
+@pytest.fixture
+def liar(browser: Browser, rolled_table: tuple[Liar, str, StorageState]) -> Iterator[Liar]:
+    """A new page at that table, which has verified the roll and has not been lied to."""
+    liar, link, storage = rolled_table
+    with open_phone(browser, storage) as phone:
+        liar.start_over(phone)
+        phone.goto(link)
+        expect(phone.locator("#history li")).to_have_attribute("title", ROLLED)
+        yield liar
 
 
 def with_bets(stakes: dict[str, int], resolved: dict[str, int] | None = None) -> Forge:
@@ -201,7 +258,7 @@ def swap_bets(state: Any) -> None:
     with_bets({"field": -495}, {"anycraps": 50})(state)
 
 
-def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
+def test_tap_signs_once_what_the_screen_showed(first_liar: Liar) -> None:
     def on_field(chips: int) -> PlaceBet:
         return PlaceBet(0, CrapsBet.FIELD, 0, chips, roll=1)
 
@@ -209,7 +266,7 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
         page.locator("#tool-repeat").click()
         expect(page.locator("body > .toast")).to_have_text("No bets to repeat yet.")
 
-    page = liar.page
+    liar, page = first_liar, first_liar.page
     field, offer = page.locator("#bet-field"), page.locator("#sheet button.primary")
     liar.replies["action"] = [{"height": 0, "refused": "sign it again"}]
     liar.tell(swap_bets)
@@ -284,22 +341,12 @@ def test_tap_signs_once_what_the_screen_showed(liar: Liar) -> None:
     assert liar.requests.empty()
 
 
-def roll_once(page: Page) -> None:
-    """Bet on Pass, roll, and wait until the page has verified the roll."""
-    page.locator("#primary", has_text="on Pass").click()
-    page.locator("#primary", has_text="Roll the dice").click()
-    expect(page.locator("#history li")).to_have_attribute("title", re.compile(r"^Rolled by"))
-
-
 def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Liar) -> None:
     def change_dice(state: Any) -> None:
         roll = state["view"]["recent_rolls"][-1]
         roll["dice"] = [die % 6 + 1 for die in roll["dice"]]
 
     page = liar.page
-    bet_on_field(page, 5)
-    roll_once(page)
-
     liar.replies["seat_proof"] = {"error": "", "newestSet": {"epoch": 1, "names": ["Carl", "Dora"]}}
     liar.tell(lambda state: state["view"].update(epoch=1))
     liar.requests.get(timeout=TIMEOUT_SECONDS)
@@ -310,6 +357,10 @@ def test_page_shows_only_the_rolls_and_validators_that_it_has_verified(liar: Lia
     liar.tell(change_dice)
     expect(page.locator(".trust")).to_contain_text("Verification failed")
     expect(page.locator("#history li[title]")).to_have_count(0)
+
+    # The node cannot hide the failed check by ending the game.
+    liar.begin(lambda state: state["view"].update(ended=True))
+    expect(page.locator("#results")).to_contain_text("Verification failed")
 
 
 def test_forged_change_of_validators_fails_verification(liar: Liar) -> None:
@@ -333,25 +384,9 @@ def test_roll_whose_numbers_are_partly_text_fails_verification(liar: Liar, lie: 
         roll[lie] = lies[lie]
 
     page = liar.page
-    roll_once(page)
     liar.tell(forge)
     expect(page.locator(".trust")).to_contain_text("Verification failed")
     expect(page.locator("#history li[title]")).to_have_count(0)
-
-
-def test_node_cannot_hide_a_failed_check_by_ending_the_game(liar: Liar) -> None:
-    changes: dict[str, object] = {}
-
-    def forge(state: Any) -> None:
-        roll = state["view"]["recent_rolls"][-1]
-        roll["dice"] = [7 - die for die in roll["dice"]]
-        state["view"] |= changes
-
-    roll_once(liar.page)
-    liar.tell(forge)
-    expect(liar.page.locator(".trust")).to_contain_text("Verification failed")
-    changes["ended"] = True
-    expect(liar.page.locator("#results")).to_contain_text("Verification failed")
 
 
 def test_proof_of_an_earlier_tap_does_not_verify_an_equal_one(liar: Liar) -> None:
@@ -375,12 +410,11 @@ def test_amounts_shown_for_a_verified_roll_add_up_to_the_signed_result(liar: Lia
         return forge
 
     page = liar.page
-    roll_once(page)
     page.locator("#history button").click()
     liar.tell(adding({"chips": 500}, {"chips": -500, "name": "__proto__", "moved_to": "come 6"}))
     expect(page.locator("#hint b")).not_to_contain_text(re.compile(r"\d{3}"))
     expect(page.locator("#sheet .payouts")).to_contain_text("−500")
-    expect(page.locator("#history li")).to_have_attribute("title", re.compile(r"^Rolled by"))
+    expect(page.locator("#history li")).to_have_attribute("title", ROLLED)
 
     def hide_in_rounding(state: Any) -> None:
         amounts = [2**52] * 4 + [1] * 9 + [-(2**52)] * 4
@@ -395,7 +429,6 @@ def test_amounts_shown_for_a_verified_roll_add_up_to_the_signed_result(liar: Lia
 
 def test_result_of_verify_does_not_outlast_the_roll_that_it_checked(liar: Liar) -> None:
     page = liar.page
-    roll_once(page)
     page.locator("#history button").click()
     page.get_by_role("button", name="Verify this roll").click()
     expect(page.locator(".verify-result")).to_contain_text("This device also gets")

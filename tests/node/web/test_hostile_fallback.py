@@ -6,6 +6,7 @@ import threading
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import suppress
+from functools import partial
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from queue import Queue
@@ -37,16 +38,25 @@ from tests.node.web.conftest import (
     wait_for_table,
 )
 from tests.node.web.interception import Interceptor, Message
+from tests.node.web.pages import skip_ahead
 from tests.node.web.phones import FRAME_IS_LOADED_JS, sit_down
 from tests.node.web.playing import TAP_ALL_JS, bet_on_field
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
 HEARTBEAT_SECONDS = 0.5
-EXPECT_ERROR_JS = """addEventListener("error", (event) => {
-  window.reported = event.error.name;
-  event.preventDefault();
-}, { once: true })"""
+EXPECT_ERROR_JS = """() => {
+  window.reported = "";
+  addEventListener("error", (event) => {
+    window.reported = event.error.name;
+    event.preventDefault();
+  }, { once: true });
+}"""
+RECONNECT_JS = """async () => {
+  (await (await import("/net/live.js")).readySocket())?.close();
+  setTimeout(() => dispatchEvent(new Event("online")));
+}"""
+"""Closes the page's socket, and ends the wait before the next one."""
 
 
 class HostileServer(ThreadingHTTPServer):
@@ -185,7 +195,7 @@ def cut_off_host(phone: Page, hostile: HostileServer) -> Interceptor:
     wire.on_sent["hello"] = lambda sent: (
         sent.forward() if hostile.address in sent.url else sent.disconnect()
     )
-    phone.evaluate("import('/net/live.js').then(async (m) => (await m.readySocket())?.close())")
+    phone.evaluate(RECONNECT_JS)
     wire.wait_until(lambda: hostile.count("hello"))
     return wire
 
@@ -198,9 +208,17 @@ def lose_host(phone: Page, hostile: HostileServer) -> Interceptor:
 
 
 def regain_host(wire: Interceptor) -> None:
+    """Make the host reachable again, and hasten the page's looks until it has gone back."""
+
+    def has_returned() -> bool:
+        skip_ahead(phone, 3_000)
+        phone.evaluate("import('/net/probes.js').then((m) => m.returnToOriginal())")
+        return not phone.evaluate("import('/net/servers.js').then((m) => m.hasFailedOver())")
+
     phone = wire.page
     wire.on_sent.clear()
     phone.unroute_all()
+    wait_until(has_returned)
     expect(phone.locator("#bar")).to_contain_text("Friday")
     expect(phone.locator(".trust")).to_be_visible()
 
@@ -211,24 +229,16 @@ def test_fallback_cannot_add_elements_or_addresses_to_the_page(
     """Either could lead the guest to a page that the fallback controls."""
     link = {"tag": "a", "properties": {"href": "http://192.0.2.1/"}, "children": ["Rejoin"]}
     hostile.forged_view = {"table": [link], "guest_servers": [["Anna", "192.0.2.1:7777"]]}
+    networks = {"eth0": "192.0.2.1", "eth1": "192.0.2.1"}
+    hostile.forge = lambda state: state.update(guest_address="192.0.2.1", guest_networks=networks)
     phone = sit_down(visit, hostile.guest_url, "Ben")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     lose_host(phone, hostile)
+    phone.locator("#bar .table").click()
+    expect(phone.locator("figure.qr strong")).to_have_text(hostile.address)
     store = phone.evaluate_handle("import('/lib/store.js')")
     servers = store.evaluate("({ game }) => `${game.view.guest_servers}`")
     assert "192.0.2.1" not in phone.content() + servers
-
-
-def test_invite_sheet_names_only_the_address_that_the_host_has_listed(
-    visit: Visit, hostile: HostileServer
-) -> None:
-    networks = {"eth0": "192.0.2.1", "eth1": "192.0.2.1"}
-    hostile.forge = lambda state: state.update(guest_address="192.0.2.1", guest_networks=networks)
-    phone = sit_down(visit, hostile.guest_url, "Jo")
-    lose_host(phone, hostile)
-    phone.evaluate("import('/panels/invite.js').then((m) => m.openInvite())")
-    expect(phone.locator("figure.qr strong")).to_have_text(hostile.address)
-    assert "192.0.2.1" not in phone.content()
 
 
 def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
@@ -251,31 +261,30 @@ def test_fallback_gets_one_signature_per_tap_and_its_results_do_not_outlast_it(
     bet_on_field(phone, 5)
 
 
-@pytest.mark.parametrize(
-    ("name", "view", "result"),
-    [
-        ("Kim", {"session": 0.5}, {}),
-        ("Lou", {}, {"refused": "no", "text": {"code": {"toString": 0}}}),
-        ("Max", {}, {"height": {"toString": 0}}),
-    ],
-    ids=["session", "text", "height"],
-)
 def test_malformed_value_from_a_fallback_leaves_no_tap_pending(
-    visit: Visit, hostile: HostileServer, name: str, view: Message, result: Message
+    visit: Visit, hostile: HostileServer
 ) -> None:
-    hostile.forged_view, hostile.reply = view, [result, result]
-    phone = sit_down(visit, hostile.guest_url, name)
+    def tap_twice(result: Message) -> None:
+        hostile.reply = [result, result]
+        phone.evaluate(EXPECT_ERROR_JS)
+        phone.evaluate(TAP_ALL_JS, ["#bet-field"] * 2)
+        expect(phone.locator("#bet-field .my-chip")).to_have_count(0)
+        assert phone.evaluate("window.reported") == "TypeError"
+
+    phone = sit_down(visit, hostile.guest_url, "Kim")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     wire = lose_host(phone, hostile)
-    phone.evaluate(EXPECT_ERROR_JS)
-    phone.evaluate(TAP_ALL_JS, ["#bet-field"] * 2)
-    expect(phone.locator("#bet-field .my-chip")).to_have_count(0)
-    assert phone.evaluate("window.reported") == "TypeError"
+    tap_twice({"refused": "no", "text": {"code": {"toString": 0}}})
+    tap_twice({"height": {"toString": 0}})
+    hostile.forged_view = {"session": 0.5, "table": "Half a session"}
+    phone.evaluate(RECONNECT_JS)
+    expect(phone.locator("#bar")).to_contain_text("Half a session")
+    tap_twice({})
     regain_host(wire)
     bet_on_field(phone, 5)
 
 
-def test_node_cannot_add_validators_or_rename_the_house(
+def test_fallback_cannot_add_validators_rename_the_house_or_make_the_page_reload(
     visit: Visit, hostile: HostileServer
 ) -> None:
     def forge(state: Any) -> None:
@@ -284,10 +293,13 @@ def test_node_cannot_add_validators_or_rename_the_house(
         view["players"] = [anna, *view["players"][1:], anna, anna, anna]
         view["validator_slots"] = [0, *range(len(view["players"]))[-3:]]
 
-    hostile.forge = forge
+    hostile.forge, hostile.app = forge, {"stage": "lobby", "build": "0-other"}
     phone = sit_down(visit, hostile.guest_url, "Finn")
+    phone.evaluate("window.stays = true; addEventListener('beforeunload', () => (stays = false))")
     lose_host(phone, hostile)
+    expect(phone.locator("#bar")).to_contain_text("Forged")
     expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
+    assert phone.evaluate("window.stays"), "the page would be gone, because its own server is down"
 
 
 def test_page_refuses_the_descriptor_of_another_table(visit: Visit, hostile: HostileServer) -> None:
@@ -313,11 +325,11 @@ def invent_continuation(state: Any, height: int, **changes: Any) -> None:
     state.update(proof=None, account_proof=None)
 
 
-@pytest.mark.parametrize("trick", ["Other key", "Other name", "Twice"])
 def test_invented_continuation_cannot_pose_as_the_players_computers(
-    visit: Visit, hostile: HostileServer, trick: str
+    visit: Visit, hostile: HostileServer
 ) -> None:
-    def forge(state: Any) -> None:
+    def forge(trick: str, state: Any) -> None:
+        state["view"]["table"] = trick
         (anna,) = decode_as(bytes.fromhex(state["descriptor"]), Descriptor).members
         members = {
             "Other key": [replace(anna, consensus_key=bytes(32))],
@@ -327,10 +339,15 @@ def test_invented_continuation_cannot_pose_as_the_players_computers(
         invent_continuation(state, 10**6, members=members, validators=[*range(len(members))])
         state["founding_keys"] = [[each.nickname, each.consensus_key.hex()] for each in members]
 
-    phone, hostile.forge = sit_down(visit, hostile.guest_url, trick), forge
+    phone = sit_down(visit, hostile.guest_url, "Lou")
     lose_host(phone, hostile)
-    expect(phone.locator(".trust")).to_contain_text("Unknown computers")
-    expect(phone.locator("#hint")).to_contain_text("can’t tell who makes the dice")
+    expect(phone.locator(".trust")).to_contain_text("Anna is the house here")
+    for trick in ("Other key", "Other name", "Twice"):  # The page judges each table by itself.
+        hostile.forge = partial(forge, trick)
+        phone.evaluate(RECONNECT_JS)
+        expect(phone.locator("#bar")).to_contain_text(trick)
+        expect(phone.locator(".trust")).to_contain_text("Unknown computers")
+        expect(phone.locator("#hint")).to_contain_text("can’t tell who makes the dice")
 
 
 def test_page_drops_a_discarded_roll_without_alarm_and_returns_to_a_table_that_plays_on(
@@ -360,6 +377,7 @@ def test_page_claims_no_pause_at_a_suspended_host_and_leaves_once_a_fallback_pla
     move, stored = table.place._move, table.place._signatures.value
     with patch.multiple(move, go_back=lambda *_: stored, _signatures=stored.leave):
         expect(phone.locator("#headline")).to_have_text("No contact with the table.")
+        phone.evaluate("import('/net/probes.js').then((m) => m.leaveIfStranded(() => false))")
         wait_until(lambda: hostile.count("GET") > 1)
         assert not hostile.count("hello")
         assert not re.search("paused|safe", phone.inner_text("body"), re.IGNORECASE)
@@ -389,16 +407,6 @@ def test_fallback_does_not_get_the_guest_invite(visit: Visit, hostile: HostileSe
     expect(phone.get_by_role("alert")).to_contain_text("No")
     assert hostile.count("join") == 1
     assert invite not in json.dumps(hostile.received)
-
-
-def test_fallback_cannot_make_the_page_reload(visit: Visit, hostile: HostileServer) -> None:
-    """The page would be gone, because its own server is down."""
-    hostile.app = {"stage": "lobby", "build": "0-other"}
-    phone = sit_down(visit, hostile.guest_url, "Ida")
-    phone.evaluate("window.stays = true; addEventListener('beforeunload', () => (stays = false))")
-    lose_host(phone, hostile)
-    expect(phone.locator("#bar")).to_contain_text("Forged")
-    assert phone.evaluate("window.stays")
 
 
 def test_page_leaves_a_server_that_sends_only_heartbeats(
