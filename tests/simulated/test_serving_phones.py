@@ -27,8 +27,9 @@ fault = [
 """Node 1 first serves phones as the backup of node 0, which is still down when it restarts."""
 
 
-def test_backup_whose_player_allows_phones_serves_them_alone_after_a_restart() -> None:
-    choose, clicks = Player._choose, [STOP_SERVING, ALLOW_PHONES]
+def assert_obeyed(scenario: str, *presses: Press) -> None:
+    """Let the player of node 1 press these buttons, and assert that no checker objects."""
+    choose, clicks = Player._choose, list(presses)
 
     async def change_mind(player: Player) -> Press | None:
         if clicks and player.computer.index == 1 and player.qr_code.value:
@@ -36,5 +37,15 @@ def test_backup_whose_player_allows_phones_serves_them_alone_after_a_restart() -
         return await choose(player)
 
     with patch.object(Player, "_choose", change_mind):
-        outcome, _ = simulate(parse_scenario(SCENARIO), 1)
+        outcome, _ = simulate(parse_scenario(scenario), 1)
     assert (clicks, outcome.violations) == ([], ())
+
+
+def test_backup_whose_player_allows_phones_serves_them_alone_after_a_restart() -> None:
+    assert_obeyed(SCENARIO, STOP_SERVING, ALLOW_PHONES)
+
+
+def test_backup_whose_player_has_declined_serves_no_phones_after_a_restart() -> None:
+    # The player allows phones again only after the faults, because the guest needs a backup.
+    with patch.object(Player, "_undoes", lambda player: player._party.is_healed):
+        assert_obeyed(SCENARIO.replace('for = "9s"', 'for = "1s"'), STOP_SERVING)

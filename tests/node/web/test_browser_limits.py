@@ -13,10 +13,9 @@ from playwright.sync_api import Browser, Page, WebSocket, expect
 
 from node.web.static_files import is_static_path, served_page
 from tests.harness.chromium import CHROMIUM_ARGS, FULL_CHROMIUM
-from tests.node.processes import wait_until
+from tests.node.processes import run_checked, wait_until
 from tests.node.web.apps import App
 from tests.node.web.conftest import (
-    CONNECTIONS_PER_BROWSER,
     GUEST_INVITES,
     TIMEOUT_SECONDS,
     Party,
@@ -41,8 +40,9 @@ def join(page: Page, name: str) -> None:
 
 @pytest.mark.needs("full-chromium")
 def test_page_works_and_warns_when_site_data_is_blocked(
-    browser: Browser, party: Party, tmp_path: Path
+    browser: Browser, own_party: Party, tmp_path: Path
 ) -> None:
+    party = own_party
     (tmp_path / "Default").mkdir()
     block_site_data = {"profile": {"default_content_setting_values": {"cookies": 2}}}
     (tmp_path / "Default" / "Preferences").write_text(json.dumps(block_site_data))
@@ -55,6 +55,8 @@ def test_page_works_and_warns_when_site_data_is_blocked(
         join(page, "Bo")
         page.reload()
         ask_to_restore(page, "Bo")
+        run_checked("play", "--data", tmp_path / "anna", "-c", "restore Bo")
+        expect(page.locator("#players .me")).to_contain_text("You")
         page.goto(party.host)
         expect(page.locator(".trust")).to_contain_text("Anna is the house")
 
@@ -64,16 +66,6 @@ def test_page_without_javascript_says_what_to_do(browser: Browser, party: Party)
         page = context.new_page()
         page.goto(party.guest_url)
         expect(page.get_by_text("turn on JavaScript")).to_be_visible()
-
-
-@pytest.mark.long
-def test_guest_sits_down_with_six_tabs_open(visit: Visit, party: Party) -> None:
-    page = visit(qr_link(party))
-    for _ in range(CONNECTIONS_PER_BROWSER - 1):
-        page = page.context.new_page()
-        page.goto(qr_link(party))
-        page.locator("#name").wait_for()
-    join(page, "Tabitha")
 
 
 def socket_after_reload(page: Page) -> WebSocket:

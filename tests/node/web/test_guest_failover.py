@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 import trio
-from playwright.sync_api import Page, expect
+from playwright.sync_api import expect
 
 from consensus.crypto.signing import SigningKey
 from node.game.operations import Leave
@@ -25,12 +25,14 @@ from tests.node.web.conftest import (
     Visit,
     listening_ports,
     play_one_roll,
+    roll_without_page,
+    suspended,
 )
 from tests.node.web.guest_host import hosting_table
 from tests.node.web.interception import Interceptor, Sent
-from tests.node.web.live_client import LiveClient, call_once
-from tests.node.web.phones import ask_to_restore, sit_down, wait_for_fallbacks
-from tests.node.web.playing import bet_on_field
+from tests.node.web.live_client import call_once
+from tests.node.web.phones import ask_for_seat, ask_to_restore, sit_down, wait_for_fallbacks
+from tests.node.web.playing import TOO_MUCH, assert_results, bet_on_field, place_first_bet, tap
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
@@ -67,29 +69,22 @@ async def test_guest_server_moves_from_a_busy_port_and_says_so(tmp_path: Path) -
 def test_guest_fails_over_when_serving_node_is_killed(
     visit: Visit, four_nodes: FourNodeTable
 ) -> None:
+    """The taps that the killed node has held must be applied exactly once."""
     phone = sit_down(visit, four_nodes.guest_urls["Anna"], "Ben")
-    bet_on_field(phone, 5)
-    play_one_roll(four_nodes.guest_urls["Carl"], phone)
-    listed = run_checked("prove", "--data", four_nodes.data_dirs["Dora"], "--list")[0]
-    match = re.search(r"^(\S+)\t\S+\tfield 5$", listed, re.MULTILINE)
-    assert match is not None
-    proof = four_nodes.data_dirs["Dora"] / "proof"
-    proof.write_bytes(
-        binary_output("prove", "--data", four_nodes.data_dirs["Dora"], "--bet", match[1])
-    )
-    verified = run_checked("verify", "--data", four_nodes.data_dirs["Emil"], proof)[0]
-    assert "Ben" in verified
-    assert verified.rstrip().endswith("cannot show that the voting computers did not collude")
-
+    place_first_bet(phone)
     wait_for_fallbacks(phone, 3)
-    with Interceptor(phone).expect("action"):
-        phone.locator("#bet-field").click()
-    four_nodes.nodes["Anna"].kill()  # The bet in flight must be applied exactly once.
-    expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
-    expect(phone.locator("#bet-field .my-chip")).to_have_class(
-        re.compile(r"^my-chip p[0-7]( striped)?$")
-    )
-    bet_on_field(phone, 10)
+    wire = Interceptor(phone)
+    with suspended(four_nodes.nodes["Dora"]), suspended(four_nodes.nodes["Emil"]):
+        for chips in (10, TOO_MUCH, 20):
+            tap(wire, chips)
+        four_nodes.nodes["Anna"].kill()
+        expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
+        tap(wire, 7)
+        # The phone looks for a better server. Dora wakes up and still reports her old quorum.
+        dora = four_nodes.guest_urls["Dora"]
+        phone.wait_for_event("request", lambda request: request.url.startswith(dora))
+    assert_results(phone, [True, False, True, True], 42)
+
     play_one_roll(four_nodes.guest_urls["Carl"], phone)
     last_roll = phone.locator("#history li").last
     expect(last_roll).to_have_class(re.compile("verified"))
@@ -101,9 +96,20 @@ def test_guest_fails_over_when_serving_node_is_killed(
     phone.get_by_role("button", name="Verify this roll").click()
     expect(phone.locator(".verify-result")).to_contain_text("The roll checks out.")
 
+    data = "--data", four_nodes.data_dirs["Carl"]
+    match = re.search(
+        r"^(\S+)\t\S+\tfield 5$", run_checked("prove", *data, "--list")[0], re.MULTILINE
+    )
+    assert match is not None
+    proof = four_nodes.data_dirs["Carl"] / "proof"
+    proof.write_bytes(binary_output("prove", *data, "--bet", match[1]))
+    verified = run_checked("verify", "--data", four_nodes.data_dirs["Emil"], proof)[0]
+    assert "Ben" in verified
+    assert verified.rstrip().endswith("cannot show that the voting computers did not collude")
+
 
 @pytest.mark.posix("Wine does not list the listening sockets of another process")
-def test_computer_serves_phones_without_a_banner_and_remembers_a_refusal(
+def test_computer_serves_phones_without_a_banner_until_its_player_declines(
     visit: Visit, start_app: Callable[[str], App]
 ) -> None:
     def served() -> list[str]:
@@ -123,23 +129,12 @@ def test_computer_serves_phones_without_a_banner_and_remembers_a_refusal(
     expect(stop).to_have_count(0)
     page.close()
     assert port not in listening_ports(ben.process.pid)
-
-    ben.kill()
-    ben.start()
-    ben.wait_for_stage("table")
-    ben.wait_for_view(lambda view: not view["offline"])
-    # In this time, the node looks at Anna's address several times.
-    with LiveClient(ben.link) as client:
-        assert list(client.messages(seconds=6))
-    assert port not in listening_ports(ben.process.pid)
     run_checked("play", "--data", ben.data_dir, "-c", "guests on")
     wait_until(lambda: served() == ["Anna", "Ben"])
 
 
-def leave(guest_url: str, phone: Page) -> None:
-    """Leave the game with an action signed by the guest key stored in `phone`."""
-    seed = phone.evaluate("import('/net/guest.js').then((guest) => guest.recall('seat'))")
-    key = SigningKey(bytes.fromhex(seed))
+def leave(guest_url: str, key: SigningKey) -> None:
+    """Leave the game with an action that a guest's key has signed."""
     table = fetch(f"{guest_url}api/v1/table?as={key.public_key.hex()}")[1]
     view, chain = table["view"], bytes.fromhex(table["chain"])
     signed = sign_action(key, chain, 0, view["seq"] + 1, [Leave(view["session"])])
@@ -148,9 +143,9 @@ def leave(guest_url: str, phone: Page) -> None:
 
 def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_party: Party) -> None:
     party = own_party
-    phone, host = sit_down(visit, party.guest_url, "Finn"), visit(party.host)
+    phone = sit_down(visit, party.guest_url, "Finn")
     for _ in range(2):
-        play_one_roll(party.host, host)
+        roll_without_page(party.host)
     phone.clock.install()
     wire = Interceptor(phone)
     wire.on_sent["payout_proof"] = Sent.refuse
@@ -160,6 +155,7 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     phone.get_by_role("button", name="Earlier").click()
     expect(phone.locator("#sheet")).to_contain_text("Not verified")
     phone.locator("#sheet .close").click()
+    seed = phone.evaluate("import('/net/guest.js').then((guest) => guest.recall('seat'))")
     phone.context.set_offline(offline=True)
     wire.on_sent.clear()
     phone.clock.run_for(11_000)
@@ -167,32 +163,44 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     phone.clock.run_for(49_000)
     expect(phone.locator("#headline")).to_have_text("Can’t find the table.")
     expect(phone.locator("#hint")).to_contain_text("ask one for their QR code")
-    play_one_roll(party.host, host)
+    roll_without_page(party.host)
     # Simulates the table unseating a player who is offline for too long.
-    leave(party.guest_url, phone)
-    play_one_roll(party.host, host)
+    leave(party.guest_url, SigningKey(bytes.fromhex(seed)))
+    roll_without_page(party.host)
     phone.context.set_offline(offline=False)
     recent = fetch(f"{party.guest_url}api/v1/table")[1]["view"]["recent_rolls"][-3:]
     totals = [str(sum(roll["dice"])) for roll in recent]
     expect(phone.locator("#history")).to_have_text(re.compile(r"\s*".join([*totals, "$"])))
     expect(phone.locator("#players .me:not(.watching)")).to_contain_text("You")
     expect(phone.locator("#history li:not([title^='Rolled by Anna'])")).to_have_count(0)
+    phone.locator("#history button").click()
+    phone.get_by_role("button", name="Earlier").click()
+    expect(phone.locator("#sheet h2")).to_have_text(re.compile(r"Roll 3: \d and \d, total \d+"))
+    phone.get_by_role("button", name="Verify this roll").click()
+    expect(phone.locator(".verify-result")).to_contain_text("the house made it")
 
 
-def test_phone_at_another_address_gets_its_seat_and_stack_after_one_approval(
+def test_new_phone_gets_its_seat_and_stack_after_one_approval_even_at_a_locked_table(
     visit: Visit, own_party: Party, tmp_path: Path
 ) -> None:
-    phone = sit_down(visit, own_party.guest_url, "Gina")
-    bet_on_field(phone, 5)
-    phone.goto(own_party.guest_url.replace("127.0.0.1", "localhost"))  # It has no key there.
-    phone.locator("#name").fill("gina")
-    phone.get_by_role("button", name="Take a seat").click()
+    lost = sit_down(visit, own_party.guest_url, "Gina")
+    bet_on_field(lost, 5)
+    phone = ask_for_seat(visit(own_party.guest_url), "gina")
     expect(phone.get_by_role("alert")).to_contain_text("Is this you, Gina? Ask the table")
     assert_accessible(phone)
+    run_checked("play", "--data", tmp_path / "anna", "-c", "lock")
+    expect(lost.locator("#bar")).to_contain_text("Locked")
+    phone.reload()
+    expect(phone.locator("#lobby")).to_contain_text("This table is locked.")
+    phone.get_by_role("button", name="Restore my seat").click()
     ask_to_restore(phone, "gina")
     phone.reload()
     expect(phone.locator("#lobby")).to_contain_text("Waiting for the table to restore your seat.")
-    run_checked("play", "--data", tmp_path / "anna", "-c", "restore Gina")
+    host = visit(own_party.host)
+    host.get_by_role("button", name="Restore seat").click()
+    question = host.get_by_role("alertdialog", name="chips to the new device?")
+    question.get_by_role("button", name="Move chips").click()
+    expect(lost.locator("#headline")).to_contain_text("moved to another device")
     expect(phone.locator("#players .me")).to_contain_text("You")
     expect(phone.locator("#rail .stack strong")).to_have_text("10,000")
     standings = fetch(f"{own_party.guest_url}api/v1/report")[1]["standings"]

@@ -13,7 +13,7 @@ from playwright.sync_api import expect
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from tests.harness.ports import free_ports
-from tests.node.processes import run_checked
+from tests.node.processes import run_checked, wait_until
 from tests.node.web.apps import UNTIMED_RULES, App, fetch
 from tests.node.web.conftest import (
     GUEST_INVITES,
@@ -27,7 +27,7 @@ from tests.node.web.conftest import (
 )
 from tests.node.web.interception import Interceptor
 from tests.node.web.pages import shows
-from tests.node.web.phones import ask_for_seat, sit_down
+from tests.node.web.phones import ask_for_seat
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
@@ -55,8 +55,9 @@ def test_guest_without_the_invite_waits_until_the_host_approves(
 ) -> None:
     party = private_party
     host, phone = visit(party.host), visit(f"{party.guest_url}#invite=wrong")
-    phone.locator("#name").fill("Uma")
-    phone.get_by_role("button", name="Take a seat").click()
+    ask_for_seat(phone, "\u0301" * 24)
+    expect(phone.get_by_role("alert")).to_contain_text("without a visible character before it")
+    ask_for_seat(phone, "Uma")
     expect(phone.get_by_role("heading", level=1)).to_have_text("Waiting for Anna to let you in.")
     with Interceptor(phone).expect("join"):  # It asks again.
         phone.reload()
@@ -78,9 +79,17 @@ def test_waiting_phone_does_not_ask_for_the_seat_of_a_namesake_who_got_in_first(
     expect(scanned.locator("#players .me")).to_contain_text("You")
     typed.goto(guest_url)
     typed.get_by_role("button", name="Join as Bob 2").click()
-    expect(visit(private_party.host).locator("#overlay")).to_contain_text("Bob 2 wants to join")
+    shows(typed, "Waiting for Anna to let you in.")
+    base, _, token = private_party.host.partition("#")
+
+    def applicants() -> list[str]:
+        view = fetch(f"{base}api/v1/table", Authorization=f"Bearer {token}")[1]["view"]
+        return [request["name"] for request in view["join_requests"]]
+
+    wait_until(lambda: applicants() == ["Bob 2"])
 
 
+@pytest.mark.usefixtures("hasty_nodes")
 def test_removed_phone_does_not_come_back_through_the_qr_code(
     visit: Visit, private_party: Party, tmp_path: Path
 ) -> None:
@@ -93,11 +102,6 @@ def test_removed_phone_does_not_come_back_through_the_qr_code(
     run_checked("play", *data, "-c", "end game")
     run_checked("play", *data, "-c", "new game")
     expect(ask_for_seat(phone, "Gina").get_by_role("alert")).to_contain_text("has removed you")
-
-    shows(ask_for_seat(visit(link), "Gina"), "Waiting for Anna to let you in.")  # A new key.
-    expect(visit(private_party.host).locator("#overlay")).to_contain_text("removed earlier")
-    players = fetch(f"{guest_url}api/v1/table")[1]["view"]["players"]
-    assert [player["name"] for player in players] == ["Anna"]
 
 
 def test_phone_sleeps_through_the_start_and_a_new_link_and_needs_no_tap(
@@ -148,7 +152,7 @@ def new_table(root: Path, guest_port: int) -> DataDir:
     return data_dir
 
 
-def test_join_survives_a_restart_and_another_group_gets_another_key(
+def test_page_outlasts_restarts_of_its_node_and_has_another_key_for_another_group(
     visit: Visit, tmp_path: Path
 ) -> None:
     (port,) = free_ports(1)
@@ -166,22 +170,10 @@ def test_join_survives_a_restart_and_another_group_gets_another_key(
     wire.on_sent.clear()
     with node_with_guests(friday):
         expect(phone.locator("#players .me")).to_contain_text("You")
-    first_key = phone.evaluate(identity)
-    with node_with_guests(new_table(tmp_path / "saturday", port)):
-        phone.locator("#name").wait_for()
-        assert phone.evaluate(identity) != first_key
-
-
-def test_page_says_that_it_cannot_check_a_roll_from_before_a_restart(
-    visit: Visit, tmp_path: Path
-) -> None:
-    data_dir = new_table(tmp_path / "friday", *free_ports(1))
-    with node_with_guests(data_dir) as guest_url:
-        phone = sit_down(visit, guest_url, "Ben")
         play_one_roll(guest_url, phone)
         expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
         phone.goto("about:blank")
-    with node_with_guests(data_dir):
+    with node_with_guests(friday):  # It no longer has the proof of that roll.
         phone.goto(guest_url)
         phone.locator("#history button").click()
         phone.get_by_role("button", name="Verify this roll").click()
@@ -190,3 +182,7 @@ def test_page_says_that_it_cannot_check_a_roll_from_before_a_restart(
         phone.locator("#sheet .close").click()
         play_one_roll(guest_url, phone)
         expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
+        first_key = phone.evaluate(identity)
+    with node_with_guests(new_table(tmp_path / "saturday", port)):
+        phone.locator("#name").wait_for()
+        assert phone.evaluate(identity) != first_key

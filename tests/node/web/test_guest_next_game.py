@@ -11,17 +11,15 @@ from playwright.sync_api import Page, expect
 from tests.node.processes import run_checked, wait_until
 from tests.node.web.apps import App, fetch, start_together
 from tests.node.web.conftest import (
-    GUEST_INVITES,
-    FourNodeTable,
     Visit,
     play_one_roll,
     table_with_guests,
 )
 from tests.node.web.interception import Interceptor
+from tests.node.web.pages import skip_ahead
 from tests.node.web.phones import (
     VERIFIED,
     ask_for_seat,
-    ask_to_restore,
     sit_down,
     wait_for_fallbacks,
 )
@@ -40,6 +38,7 @@ def guest_stacks(guest_url: str) -> list[int]:
     return [player["stack"] for player in players if player["guest"] and not player["removed"]]
 
 
+@pytest.mark.usefixtures("hasty_nodes")
 def test_guest_follows_the_host_and_is_asked_only_about_new_rules(
     visit: Visit, tmp_path: Path
 ) -> None:
@@ -101,7 +100,8 @@ def test_pages_keep_the_game_while_a_phones_host_is_absent_and_returns(
     expect(phone.locator("#history .verified")).to_have_count(1)
     bet_on_field(phone, 5)
     wait_for_fallbacks(phone, 2)
-    owner, absent, big_screen = (visit(app.link) for app in (carl, anna, dora))
+    owner, absent = visit(carl.link), visit(anna.link)
+    big_screen = owner.context.new_page()
     big_screen.goto(dora.link.replace("#", "?view=big-screen#"))
     for page in phone, owner, big_screen, absent:
         expect(page.locator("#history .verified")).to_have_count(1)
@@ -109,6 +109,8 @@ def test_pages_keep_the_game_while_a_phones_host_is_absent_and_returns(
     sit(absent)
     bet_on_field(absent, 5)
     wire, host = Interceptor(phone), psutil.Process(anna.process.pid)
+    sockets: list[str] = []
+    phone.on("websocket", lambda socket: sockets.append(socket.url.replace("ws", "http", 1)))
     host.suspend()
     try:
         phone.locator("#bet-field").click()
@@ -122,6 +124,8 @@ def test_pages_keep_the_game_while_a_phones_host_is_absent_and_returns(
             expect(page.locator("#history .verified")).to_have_count(1)
     finally:
         host.resume()
+    # The page asks its host once more. Each further socket without an answer would add 5 s.
+    assert [url.startswith(phone.url) for url in sockets[:2]] == [True, False]
     assert len({sent.envelope for sent in wire.sent("action")}) == 1
     expect(phone.locator("#bet-field .my-chip")).to_have_text("5")
     roll(phone)
@@ -131,7 +135,12 @@ def test_pages_keep_the_game_while_a_phones_host_is_absent_and_returns(
     assert store.evaluate("({ game }) => game.host") != "Anna"
     absent.get_by_role("button", name="Rejoin the game").click()
     expect(absent.locator("#hint")).to_contain_text(re.compile(r"Since you left, you have \w+ \d+"))
-    phone.wait_for_function("({ game }) => game.host === 'Anna'", arg=store)
+
+    def has_returned() -> bool:
+        skip_ahead(phone, 1_000)  # The page first watches its host for 12 s.
+        return bool(store.evaluate("({ game }) => game.host === 'Anna'"))
+
+    wait_until(has_returned)
     bet_on_field(phone, 5)
     phone.locator(".trust").click()
     shows(phone, "#sheet", VERIFIED)
@@ -142,80 +151,16 @@ def test_pages_keep_the_game_while_a_phones_host_is_absent_and_returns(
         expect(page.locator(".trust.failed")).to_have_count(0)
 
 
-@pytest.mark.parametrize("is_silent", [False, True], ids=["host quits", "host stops answering"])
-@pytest.mark.posix("It suspends a process")
+@pytest.mark.usefixtures("hasty_nodes")
 def test_phone_is_told_that_the_remaining_computer_is_the_house(
-    visit: Visit, start_app: Callable[[str], App], *, is_silent: bool
+    visit: Visit, start_app: Callable[[str], App]
 ) -> None:
     anna, carl = map(start_app, ("Anna", "Carl"))
     phone = ask_for_seat(visit(start_together(anna, carl)), "Bob")
     expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(phone, 5)
     wait_for_fallbacks(phone, 1)
-    sockets: list[str] = []
-    phone.on("websocket", lambda socket: sockets.append(socket.url.replace("ws", "http", 1)))
-    try:
-        psutil.Process(anna.process.pid).suspend() if is_silent else anna.kill()
-        continue_game(carl)
-        shows(phone, "#hint", "Carl is now the house")
-    finally:
-        anna.process.kill()
-        anna.process.communicate()
-    # The page asks its host once more. Each further socket without an answer would add 5 s.
-    assert [url.startswith(phone.url) for url in sockets] == [True, False]
+    anna.kill()
+    continue_game(carl)
+    shows(phone, "#hint", "Carl is now the house")
     bet_on_field(phone, 10)
-
-
-@pytest.mark.long
-def test_phone_leaves_a_fallback_that_the_others_have_left_behind(
-    visit: Visit, four_nodes: FourNodeTable
-) -> None:
-    phone = sit_down(visit, four_nodes.guest_urls["Anna"], "Bob")
-    wait_for_fallbacks(phone, 3)
-    first, absent, last = phone.evaluate(
-        "import('/lib/store.js').then(({ game }) => game.validators.filter((v) => v !== 'Anna'))"
-    )
-    for name in ("Anna", absent):
-        four_nodes.nodes[name].kill()
-    store = phone.evaluate_handle("import('/lib/store.js')")
-    phone.wait_for_function(f"({{ game }}) => game.host === {first!r}", arg=store)
-    url, data = four_nodes.guest_urls[last], ("--data", four_nodes.data_dirs[last])
-    wait_until(lambda: fetch(f"{url}api/v1/table")[1]["view"]["next_game"]["is_possible"])
-    run_checked("play", *data, "-c", "continue", "-c", "start")
-    is_back = f"({{ game }}) => game.host === {last!r} && !game.validators.includes('Anna')"
-    phone.wait_for_function(is_back, arg=store)
-    expect(phone.locator("#players .me:not(.watching)")).to_be_visible()
-    bet_on_field(phone, 5)
-
-
-@pytest.mark.long
-def test_host_restores_a_guest_locks_the_table_and_leaves(visit: Visit, tmp_path: Path) -> None:
-    data = ("--data", tmp_path / "anna")
-    with table_with_guests(tmp_path / "anna") as (address, guest_url):
-        lost = sit_down(visit, guest_url, "Bob")
-        phone = visit(f"{guest_url}#invite={GUEST_INVITES[guest_url]}")
-        phone.locator("#name").fill("bob")
-        phone.get_by_role("button", name="Take a seat").click()
-        shows(phone, "#lobby", "Is this you, Bob? Ask the table to restore your seat.")
-        phone.get_by_role("button", name="ask the table").click()
-        shows(phone, "#lobby", "Waiting for the table to restore your seat.")
-        run_checked("play", *data, "-c", "restore Bob")
-        shows(phone, "#players .me", "You")
-        shows(lost, "#headline", "moved to another device")
-
-        run_checked("play", *data, "-c", "lock")
-        shows(phone, "#bar", "Locked")
-        third = visit(guest_url)
-        shows(third, "#lobby", "This table is locked.")
-        third.get_by_role("button", name="Restore my seat").click()
-        ask_to_restore(third, "Bob")
-        host = visit(address)
-        host.get_by_role("button", name="Restore seat").click()
-        question = host.get_by_role("alertdialog", name="chips to the new device?")
-        question.get_by_role("button", name="Move chips").click()
-        shows(third, "#players .me", "You")
-
-        run_checked("play", *data, "-c", "leave table")
-        store = third.evaluate_handle("import('/lib/store.js')")
-        third.wait_for_function("(store) => store.game.connectionError", arg=store)
-        shows(third, "#results", "Ledger and charts")

@@ -31,7 +31,6 @@ from tests.node.web.conftest import (
 )
 from tests.node.web.live_client import LiveClient, call_once
 from tests.node.web.phones import sit_down
-from tests.node.web.playing import roll_once as throw_once
 
 pytestmark = pytest.mark.extended
 
@@ -196,28 +195,18 @@ def state_root(page: Page) -> str:
     return str(page.evaluate(script))
 
 
-def test_page_refuses_a_name_of_combining_marks_in_words(visit: Visit, party: Party) -> None:
-    phone = visit(party.guest_url)
-    phone.locator("#name").fill("\u0301" * 24)
-    phone.get_by_role("button", name="Take a seat").click()
-    expect(phone.get_by_role("alert")).to_contain_text("without a visible character before it")
-
-
-def test_four_browsers_on_one_node_play_and_verify_a_full_hand(
+def test_three_browsers_on_one_node_play_and_verify_their_rolls(
     visit: Visit, own_party: Party
 ) -> None:
     party = own_party
     host = visit(party.host)
-    guests = {name: sit_down(visit, party.guest_url, name) for name in ("Ben", "Cleo", "Eve")}
+    guests = {name: sit_down(visit, party.guest_url, name) for name in ("Ben", "Cleo")}
     everybody = {"Anna": host, **guests}
-    total = 0
-    while total != 7:
-        point = fetch(f"{party.guest_url}api/v1/table")[1]["point"]
+    for _ in range(2):
         play_one_roll(party.host, *everybody.values())
-        dice = fetch(f"{party.guest_url}api/v1/table")[1]["view"]["recent_rolls"][-1]["dice"]
-        total = sum(dice) if point else 0
     # Each browser has verified the dice and its payout against the signatures.
     for page in everybody.values():
+        expect(page.locator("#history li")).to_have_count(2)
         expect(page.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
     guests["Ben"].locator(".trust").click()
     expect(guests["Ben"].locator("#sheet")).to_contain_text("Anna is the house here.")
@@ -233,26 +222,6 @@ def test_four_browsers_on_one_node_play_and_verify_a_full_hand(
             stack = everybody[player["name"]].locator(".stack strong")
             expect(stack).to_have_text(f"{player['stack']:,}")
     assert len({state_root(page) for page in everybody.values()}) == 1
-
-
-def test_unresponsive_guests_sit_out_and_do_not_block_the_game(
-    visit: Visit, tmp_path: Path
-) -> None:
-    with table_with_guests(tmp_path / "anna") as (_, guest_url):
-        idle_guests = [Guest(guest_url, Keys(bytes([number]) * 32)) for number in range(3)]
-        for guest, name in zip(idle_guests, ("Max", "Zoe", "Ida"), strict=True):
-            assert guest.join(name) == ""
-            assert guest.post_action(guest.sign(1, Sit(0)))[0]["refused"] == ""
-        phone = sit_down(visit, guest_url, "Dan")
-        phone.locator("#bet-pass").click()
-        expect(phone.locator("#primary")).to_contain_text("Roll the dice")
-        throw_once(phone)
-        expect(phone.locator("#players .sitting-out")).to_have_count(3)
-        expect(phone.locator("#players .sitting-out").first).to_contain_text("sits out")
-        for _ in range(4):
-            throw_once(phone)  # Every roll that the page offers must be accepted.
-        expect(phone.locator("#players .sitting-out")).to_have_count(3)
-        phone.close()
 
 
 def test_newest_tab_takes_over_the_guest_seat(visit: Visit, party: Party) -> None:

@@ -1,48 +1,28 @@
 """A tap reaches the node while earlier taps have no result, and still gets its own result."""
 
-import subprocess
-from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack
 from pathlib import Path
 
-import psutil
 import pytest
-from playwright.sync_api import Page, expect
 
 from node.replica.guest_budget import GUEST_ACTIONS_AHEAD_MAX
 from tests.node.web.conftest import (
     CONNECTIONS_PER_BROWSER,
     TIMEOUT_SECONDS,
-    FourNodeTable,
     Party,
     Visit,
     read_page_url,
     start_guest_server,
     start_node,
     store_table,
+    suspended,
     wait_for_table,
 )
 from tests.node.web.interception import Interceptor
-from tests.node.web.phones import sit_down, wait_for_fallbacks
-from tests.node.web.playing import TAP_JS, TOO_MUCH, place_first_bet, tap
+from tests.node.web.phones import sit_down
+from tests.node.web.playing import TAP_JS, TOO_MUCH, assert_results, place_first_bet, tap
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
-
-
-@contextmanager
-def suspended(node: subprocess.Popen[str]) -> Iterator[None]:
-    process = psutil.Process(node.pid)
-    process.suspend()
-    try:
-        yield
-    finally:
-        process.resume()
-
-
-def assert_results(page: Page, accepted: list[bool], stake: int) -> None:
-    page.wait_for_function("() => !accepted.includes(null)")
-    assert page.evaluate("accepted") == accepted
-    expect(page.locator("#bet-field .my-chip")).to_have_text(str(stake))
 
 
 @pytest.mark.parametrize(
@@ -77,27 +57,8 @@ def test_taps_reach_the_node_in_order_at_a_stalled_table(
         page.close()
 
 
-def test_held_taps_get_their_results_from_a_fallback(
-    visit: Visit, four_nodes: FourNodeTable
-) -> None:
-    phone = sit_down(visit, four_nodes.guest_urls["Anna"], "Ben")
-    place_first_bet(phone)
-    wait_for_fallbacks(phone, 3)
-    wire = Interceptor(phone)
-    with suspended(four_nodes.nodes["Dora"]), suspended(four_nodes.nodes["Emil"]):
-        for chips in (10, TOO_MUCH, 20):
-            tap(wire, chips)
-        four_nodes.nodes["Anna"].kill()
-        expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
-        tap(wire, 7)
-        # The phone looks for a better server. Dora wakes up and still reports her old quorum.
-        dora = four_nodes.guest_urls["Dora"]
-        phone.wait_for_event("request", lambda request: request.url.startswith(dora))
-    assert_results(phone, [True, False, True, True], 42)
-
-
-def test_next_tap_fills_the_gap_of_a_lost_action(visit: Visit, own_party: Party) -> None:
-    phone = sit_down(visit, own_party.guest_url, "Ben")
+def test_next_tap_fills_the_gap_of_a_lost_action(visit: Visit, party: Party) -> None:
+    phone = sit_down(visit, party.guest_url, "Ben")
     place_first_bet(phone)
     wire = Interceptor(phone)
     wire.on_sent["action"] = lambda _held: None
@@ -111,8 +72,8 @@ def test_next_tap_fills_the_gap_of_a_lost_action(visit: Visit, own_party: Party)
     assert_results(phone, [False, True, True], 32)
 
 
-def test_actions_are_sent_again_oldest_first(visit: Visit, own_party: Party) -> None:
-    phone = sit_down(visit, own_party.guest_url, "Ben")
+def test_actions_are_sent_again_oldest_first(visit: Visit, party: Party) -> None:
+    phone = sit_down(visit, party.guest_url, "Cleo")
     place_first_bet(phone)
     wire = Interceptor(phone)
     wire.on_sent["action"] = lambda _held: None
