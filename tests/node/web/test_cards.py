@@ -1,6 +1,7 @@
 """Browser tests of a match on a player's screen, and of the strip of totals of the full table."""
 
 import re
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -55,6 +56,8 @@ JARGON = re.compile(r"\b(point|pass (bet|line)|field|come-out|puck|voting player
 
 def test_cards_name_the_shooter_and_then_the_two_totals(show: Open) -> None:
     page = show(OPENING, RULES)
+    page.set_viewport_size(PHONE)
+    expect(page.locator(".advice")).to_have_text("Hand 3 of 5 · The stakes are now 40.")
     for view, titles in (
         (replace(OPENING, shooter=1), ["With Ben", "Against Ben"]),
         (replace(OPENING, shooter=0), ["With the shooter", "Against the shooter"]),
@@ -75,9 +78,6 @@ def test_phone_shows_one_score_the_leader_and_what_the_two_totals_do(show: Open)
     expect(page.locator(".forecast li")).to_have_text(["On 6: +136", "On 7: −120"])
     expect(page.locator("#bet-buy-6 .my-chip")).to_have_text("120")
     expect(page.locator(".outlook, .stack, #race")).to_have_count(0)
-    page = show(OPENING, RULES)
-    page.set_viewport_size(PHONE)
-    expect(page.locator(".advice")).to_have_text("Hand 3 of 5 · The stakes are now 40.")
 
 
 def test_finale_shows_places_and_asks_done_betting_unless_it_is_quick(show: Open) -> None:
@@ -163,12 +163,10 @@ def test_each_result_has_a_meaning_in_place_of_the_call(show: Open) -> None:
         expect(page.locator("#hint")).to_have_text(result)
 
 
-@pytest.mark.parametrize("point", [4, 5, 6, 8, 9, 10])
-def test_card_offers_only_what_the_rules_accept_and_says_what_it_wins(
-    show: Open, point: int
-) -> None:
+def test_card_offers_only_what_the_rules_accept_and_says_what_it_wins(show: Open) -> None:
     page, rules = show(OPENING, RULES), rules_in_hand(RULES, 3)
-    for name in f"buy {point}", f"lay {point}":
+    for kind, point in product(("buy", "lay"), (4, 5, 6, 8, 9, 10)):
+        name = f"{kind} {point}"
         key, stake, amounts = BetKey(*BET_KEYS[name]), 0, []
         card = page.locator(f"#bet-{name.replace(' ', '-')} .price")
         while stake < 116:  # No unit is larger than 6, and the limit is 120.

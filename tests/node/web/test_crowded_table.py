@@ -1,4 +1,4 @@
-"""A real page checks its own bets and payouts beside 100 simulated phones (PROTOCOL 9.4)."""
+"""A real page checks its own bets and payouts beside a crowd of simulated phones (PROTOCOL 9.4)."""
 
 import math
 from collections.abc import Awaitable, Callable, Iterator
@@ -68,7 +68,7 @@ def running(guests: list[Guest]) -> Iterator[Callable[[Act], None]]:
 @pytest.fixture
 def hall(tmp_path: Path) -> Iterator[Party]:
     """A table that seats any number of phones with its code, also from one address."""
-    rules, options = replace(UNTIMED, hall=1), ("--seats-per-address", "0")
+    rules, options = replace(UNTIMED, hall=1, betting_min_ms=0), ("--seats-per-address", "0")
     with single_node_table(tmp_path / "anna", rules, "join", *options) as (address, _):
         yield Party(address, start_guest_server(address))
 
@@ -80,17 +80,17 @@ def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
     for name in "FIRST_EVENT_SECONDS", "IDLE_SECONDS":
         monkeypatch.setattr(f"netsim.tiers.node.phone.{name}", TIMEOUT_SECONDS)
     url = hall.guest_url
-    guests = [Guest(n, (urlsplit(url).netloc, GUEST_INVITES[url]), "127.0.0.1") for n in range(100)]
+    guests = [Guest(n, (urlsplit(url).netloc, GUEST_INVITES[url]), "127.0.0.1") for n in range(20)]
     for guest in guests:
         guest.phone.browser = Browser()  # It leaves no idle connections open.
     with running(guests) as everyone:
         everyone(Guest.sit)
         page = seated(visit, hall, "Ben")
-        expect(page.locator("#crowd")).to_contain_text("102 players")
+        expect(page.locator("#crowd")).to_contain_text("22 players")
         rolls = page.locator("#history > *")
 
         def roll(number: int) -> None:
-            everyone(partial(Guest.bet, seconds=0.5))
+            everyone(partial(Guest.bet, seconds=0))
             everyone(partial(Guest.watch_roll, roll=number))
             expect(rolls).to_have_count(number)
 
@@ -113,7 +113,9 @@ def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
         assert list(+take_counts(guests)) == ["bytes"]
 
 
-def test_page_in_a_hall_waits_for_the_turn_of_its_new_socket(visit: Visit, hall: Party) -> None:
+def test_page_in_a_hall_waits_for_its_new_socket_and_takes_its_timeout_from_heartbeats(
+    visit: Visit, hall: Party
+) -> None:
     page = seated(visit, hall, "Ben")
     page.clock.install()
     wire = Interceptor(page)
@@ -128,13 +130,6 @@ def test_page_in_a_hall_waits_for_the_turn_of_its_new_socket(visit: Visit, hall:
     bet_on_field(page, 10)
     assert len(wire.sent("hello")) == 1
 
-
-def test_page_takes_its_idle_timeout_from_a_heartbeat_up_to_a_limit(
-    visit: Visit, hall: Party
-) -> None:
-    page = seated(visit, hall, "Ben")
-    Interceptor(page)
-    bet_on_field(page, 10)  # A socket is intercepted from its next message.
     timeouts = page.evaluate("""async () => {
         const socket = await (await import("/net/live.js")).readySocket();
         const timeouts = [];

@@ -4,7 +4,7 @@ import re
 from collections.abc import Callable
 
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Page, expect
 
 from node.results.report import NewDevice
 from node.results.summary import Match
@@ -15,6 +15,7 @@ from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.layout import SMALL
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat
+from tests.node.web.playing import bet_on_field, place_first_bet
 from tests.node.web.staged_matches import ENDING, show_ending
 from tests.node.web.staged_tables import (
     Open,
@@ -83,6 +84,13 @@ def test_ending_offers_to_merge_the_row_of_a_new_device(show: Open) -> None:
     expect(page.get_by_role("button", name="Count as Gina")).to_be_in_viewport()
 
 
+def bet_twice_on_field(phone: Page) -> None:
+    """Bet more than the 5 chips on Pass can offset, so that no roll leaves the player even."""
+    place_first_bet(phone)
+    bet_on_field(phone, 10)
+
+
+@pytest.mark.usefixtures("hasty_nodes")
 def test_phone_saves_the_picture_and_a_newcomer_gets_into_the_next_game(
     visit: Visit, start_app: Callable[[str], App]
 ) -> None:
@@ -92,9 +100,8 @@ def test_phone_saves_the_picture_and_a_newcomer_gets_into_the_next_game(
     host, phone = visit(anna.link), ask_for_seat(visit(link), "Ben")
     shows(host, "2 players are here")
     host.get_by_role("button", name="Start now").click()
-    phone.locator("#players .me:not(.watching)").wait_for()
-    while not anna.call("table")["view"]["players"][1]["net"]:
-        play_one_roll(anna.link, phone)
+    bet_twice_on_field(phone)
+    play_one_roll(anna.link, phone)
     anna.call("operations", {"op": "end_game"})
     expect(phone.locator(".mine")).to_contain_text("1st of 1")  # Anna has only watched.
     expect(phone.locator("#results .join-code")).to_have_count(0)
@@ -111,9 +118,10 @@ def test_phone_saves_the_picture_and_a_newcomer_gets_into_the_next_game(
     newcomer = ask_for_seat(visit(f"{link.partition('#')[0]}#{invite}"), "Gus")
     shows(newcomer, "Waiting for the next game.")
     host.get_by_role("button", name="Play again").click()
-    newcomer.locator("#players .me:not(.watching)").wait_for()
-    while not all(player["net"] for player in anna.call("table")["view"]["players"][1:]):
-        play_one_roll(anna.link, phone, newcomer)
+    bet_twice_on_field(newcomer)
+    bet_twice_on_field(phone)
+    bet_on_field(phone, 15)  # The two cannot tie.
+    play_one_roll(anna.link, phone, newcomer)
     anna.call("operations", {"op": "end_game"})
     winner = host.locator("#results .place-1").inner_text()
     for guest in phone, newcomer:  # A table that is closing would refuse their report.
