@@ -205,8 +205,9 @@ def run_missed_action(n: int, seed: int) -> None:
     table.increment(b"x", at=(leader + 2) % n)
     while min(table.totals()) < 1:
         network.run(network.now_ms + 1)
-        # The other nodes nullify after 3Δ̂. Five message delays of at most 20 ms follow.
-        if network.now_ms > start_ms + 3 * DELTA_MS_MIN + 5 * 20:
+        # The other nodes nullify 3Δ̂ after the action has arrived. Five more message delays follow:
+        # their votes, the idle node's vote, a proposal, and two rounds. Each takes up to 20 ms.
+        if network.now_ms > start_ms + 3 * DELTA_MS_MIN + 6 * 20:
             raise InvariantViolationError(
                 "L the idle node has not joined the nullification after "
                 f"{network.now_ms - start_ms} ms"

@@ -28,7 +28,6 @@ from node.game.operations import CreateSession, PlaceBet, Sit
 from node.replica.effects import PeerId
 from node.replica.membership import SetVote
 from node.views.diagnosis import Cause, explain
-from tests.cases import long_cases
 from tests.consensus.counter_cluster import CounterCluster
 from tests.consensus.twins import PartitionSchedule, TwinPair
 from tests.harness.craps_cluster import CrapsCluster
@@ -178,9 +177,7 @@ def test_wiped_node_commits_no_offence_after_second_restart(watermark_lost: bool
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("seed", "index"), [(13, 3), (14, 2), *long_cases((19, 2), (22, 3), (16, 1))]
-)
+@pytest.mark.parametrize(("seed", "index"), [(13, 3), (14, 2)])
 def test_node_restored_from_old_backup_casts_no_conflicting_vote(seed: int, index: int) -> None:
     """The backup and its watermark are consistent, so only peers can reveal the later votes."""
     table = CrapsCluster(4, seed=seed)
@@ -366,7 +363,6 @@ def test_node_restored_without_epoch_keys_becomes_follower_and_does_not_vote() -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 1, *long_cases(2, 3)])
 def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(seed: int) -> None:
     """Both devices receive every message. The cluster must make progress and never fork.
 
@@ -403,10 +399,7 @@ def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("lost_records", "downtime_ms"), [(15, 0), *long_cases((15, 500), (2, 0))])
-def test_disk_rollback_at_any_step_causes_no_conviction(
-    lost_records: int, downtime_ms: int
-) -> None:
+def test_disk_rollback_at_any_step_causes_no_conviction() -> None:
     """The watermark looks valid, so the node recovers its votes from its peers.
 
     If the node repeats a dealing, that dealing is identical to the lost one.
@@ -419,11 +412,11 @@ def test_disk_rollback_at_any_step_causes_no_conviction(
         while host.node is not None:
             table.play_turn(5)
         before = host.disk.records
-        backup = host.disk.copy(max(len(before) - lost_records, 0))
+        backup = host.disk.copy(max(len(before) - 15, 0))
         runs_with_dealing += any(
             isinstance(record, SharesLogged) and record.dealer == 1 for record in before
         )
-        restart_with_disk(table, 1, backup, downtime_ms)
+        restart_with_disk(table, 1, backup, downtime_ms=0)
         table.play(2, limit_ms=300_000)
         table.settle()
         assert_no_offences(table)

@@ -12,7 +12,6 @@ from node.game.receipts import ReceiptCode
 from tests.planted.bugs import load_bug_scenario
 
 
-@pytest.mark.parametrize("seed", range(1, 5))
 def test_coalition_above_fault_limit_forks_chain_and_evidence_identifies_all(seed: int) -> None:
     outcome, _ = simulate(load_scenario("coalition-over-limit"), seed)
     assert outcome.verdict == "ok"
@@ -45,9 +44,12 @@ def test_fork_by_coalition_within_fault_limit_is_reported_as_safety_violation(
 @pytest.mark.slow
 def test_twin_replicas_with_one_key_equivocate_without_violating_invariants() -> None:
     """Twins equivocate rarely, and only in votes: the same key yields the same dealings."""
-    outcomes = [simulate(load_scenario("twins"), seed)[0] for seed in range(12)]
-    assert all(outcome.verdict == "ok" for outcome in outcomes)
-    assert any(outcome.counters.get("equivocations") for outcome in outcomes)
+    for seed in range(12):
+        outcome, _ = simulate(load_scenario("twins"), seed)
+        outcome.assert_ok()
+        if outcome.counters.get("equivocations"):
+            return
+    pytest.fail("the twins never equivocated")
 
 
 def executed_actions(offender: int, scenario: Scenario) -> list[tuple[int, list[int]]]:

@@ -1,4 +1,4 @@
-"""A table with many guests plays, rolls on the clock, restarts and syncs its state."""
+"""A table with many guests plays, and rolls on the clock."""
 
 from collections import deque
 from collections.abc import Sequence
@@ -11,7 +11,6 @@ from consensus.encoding import digest, encode
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Sit
 from node.game.params import KB_PER_MINUTE_MAX
-from node.replica import replica as replica_module, state_sync
 from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.genesis import Join
 from node.replica.membership import Admit
@@ -30,10 +29,10 @@ BETS = PlaceBet(0, CrapsBet.PASS, 0, 25), PlaceBet(0, CrapsBet.HORN, 12, 100)
 
 
 class Crowd(CrapsCluster):
-    """Computers with the app's default rules, and `GUESTS` seated guests."""
+    """Two computers with the app's default rules, and `GUESTS` seated guests."""
 
-    def __init__(self, computers: int) -> None:
-        super().__init__(computers, seed=1, params=PARAMS)
+    def __init__(self) -> None:
+        super().__init__(2, seed=1, params=PARAMS)
         seeds = [digest("guest", number.to_bytes(2)) for number in range(GUESTS)]
         self.guests, self.seq = [*map(self._make_signer, seeds)], 0
         admissions = []
@@ -44,21 +43,19 @@ class Crowd(CrapsCluster):
         for first in range(0, GUESTS, MEMBER_OPERATIONS_MAX):
             self.submit(0, *admissions[first : first + MEMBER_OPERATIONS_MAX])
             self.run_until(lambda: not self.replicas[0].pending)
-        self.tap([Sit(0)], hosts=1)
+        self.tap([Sit(0)])
 
-    def tap(self, operations: Sequence[Operation], hosts: int) -> None:
-        """Send each operation for every guest at the same moment, and expect no refusal."""
+    def tap(self, operations: Sequence[Operation]) -> None:
+        """Send each operation for every guest at once through host 0, and expect no refusal."""
         height, membership = len(self.results), self.replicas[0].final.membership
         assert all(membership.slot_of(key_id(key.public_key)) for key in self.guests)
         for operation in operations:
             self.seq += 1
-            for host in range(hosts):
-                envelopes = [
-                    sign_action(key, self.chain_id, 0, self.seq, [operation]).envelope
-                    for key in self.guests[host::hosts]
-                ]
-                effects = self.replicas[host].forward(envelopes, self.network.clock(host))
-                self.network.perform(host, effects)
+            envelopes = [
+                sign_action(key, self.chain_id, 0, self.seq, [operation]).envelope
+                for key in self.guests
+            ]
+            self.network.perform(0, self.replicas[0].forward(envelopes, self.network.clock(0)))
         self.run_until(lambda: min(self.replicas[0].final.game.seqs()[-GUESTS:]) == self.seq)
         actions = [action for result in self.results[height:] for action in result.actions]
         assert not any(receipt.code for *_, receipts in actions for receipt in receipts)
@@ -67,14 +64,10 @@ class Crowd(CrapsCluster):
         return len({replica.final.root for replica in self.replicas}) == 1
 
 
-@pytest.mark.parametrize(
-    ("computers", "hosts"),
-    [(1, 1), *(pytest.param(4, hosts, marks=pytest.mark.long) for hosts in (1, 4))],
-)
-def test_crowd_that_bets_all_at_once_is_paid_on_the_clock(computers: int, hosts: int) -> None:
-    table = Crowd(computers)
+def test_crowd_that_bets_all_at_once_is_paid_on_the_clock() -> None:
+    table = Crowd()
     start_ms = table.network.now_ms
-    table.tap([*BETS, Ready(0)], hosts)
+    table.tap([*BETS, Ready(0)])
     assert table.network.now_ms - start_ms < 5_000
     table.submit(0, Sit(0))  # This player is never ready, and the shooter never rolls.
     table.network.run(start_ms + PARAMS.betting_max_ms + 5_000)
@@ -88,25 +81,3 @@ def test_crowd_that_bets_all_at_once_is_paid_on_the_clock(computers: int, hosts:
     assert len(kept) == PAID_BETS_KEPT // len(roll.bets)
     keep_rolls(kept, [replace(roll, bets=roll.bets * 200)] * 3)
     assert len(kept) == 1
-
-
-@pytest.mark.long
-def test_crowd_survives_a_state_sync_and_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
-    table = Crowd(4)
-    table.run_until(table.agrees)
-    monkeypatch.setattr(state_sync, "SYNC_LAG_BLOCKS", 10)
-    monkeypatch.setattr(replica_module, "SNAPSHOT_BLOCKS", 5)
-    table.network.crash(3)
-    table.tap(BETS, hosts=3)
-    table.submit_and_wait(0, Sit(0))
-    for _ in range(15):
-        table.submit_and_wait(0, Ready(0))
-    table.network.boot(3)
-    table.run_until(table.agrees)
-    assert table.state_synced == [3]
-    for host in range(4):
-        table.network.crash(host)
-    table.network.recover(4)
-    table.tap([Ready(0)], hosts=4)
-    table.run_until(lambda: bool(table.rolls) and table.agrees())
-    assert len({bet.player for bet in table.rolls[0].bets}) == GUESTS

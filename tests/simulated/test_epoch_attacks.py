@@ -78,7 +78,6 @@ def test_pending_validator_change_takes_effect_while_all_players_are_idle() -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0])
 def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
     """Old votes, certificates, proposals and shares are continually resent to all nodes."""
     sent_frames: dict[bytes, int] = {}

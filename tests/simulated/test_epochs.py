@@ -6,7 +6,6 @@ from consensus.protocol.effects import EpochKeysErased, EpochKeysLogged
 from netsim.model.network_model import Links
 from node.replica.absence import ABSENT_MS
 from node.replica.membership import EPOCH_MS_MIN, SetVote
-from tests.cases import long_cases
 from tests.harness.craps_cluster import CrapsCluster
 from tests.simulated.scenarios import crash_soon
 
@@ -45,11 +44,8 @@ def test_rolls_continue_with_consecutive_heights_across_six_epoch_changes() -> N
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [1, *long_cases(0)])
-def test_rolls_and_epoch_changes_survive_message_loss_crashes_and_partition(
-    seed: int,
-) -> None:
-    table = CrapsCluster(5, seed, links=Links(loss=50, duplication=30))
+def test_rolls_and_epoch_changes_survive_message_loss_crashes_and_partition() -> None:
+    table = CrapsCluster(5, seed=1, links=Links(loss=50, duplication=30))
     network, rng = table.network, table.network.rng
 
     def crash() -> None:

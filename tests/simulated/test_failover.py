@@ -5,7 +5,6 @@ from functools import partial
 import pytest
 import trio
 
-from tests.cases import long_cases
 from tests.simulated.udp_meshes import UdpMesh, run_in_virtual_time
 
 
@@ -36,9 +35,8 @@ def failover_seconds(seed: int, loss: float, size: int, *blocked_pairs: tuple[in
 
 @pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.0, 0.1])
-@pytest.mark.parametrize("seed", [1, *long_cases(2)])
-def test_blocked_link_fails_over_to_forwarder_within_one_second(seed: int, loss: float) -> None:
-    assert failover_seconds(seed, loss, 3, (1, 2)) < 1
+def test_blocked_link_fails_over_to_forwarder_within_one_second(loss: float) -> None:
+    assert failover_seconds(1, loss, 3, (1, 2)) < 1
 
 
 @pytest.mark.slow
@@ -66,14 +64,13 @@ def test_failover_is_fast_even_if_forwarder_peer_was_idle() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, 3, *long_cases(1, 2, 4, 5)])
 def test_peer_isolated_for_four_seconds_keeps_its_existing_links(seed: int) -> None:
     link_counts = list[list[int]]()
 
     async def isolate_peer(mesh: UdpMesh) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(mesh.broadcast_timestamps)
-            await trio.sleep(5 + seed / 37)
+            await trio.sleep(5 + seed % 37 / 37)
             paths = [(1, 0), (0, 1), (1, 2), (2, 1)]
             mesh.model.block(paths)
             await trio.sleep(4)

@@ -6,17 +6,13 @@ import pytest
 
 from consensus.protocol.validators import ValidatorIndex
 from netsim.byzantine.consensus_attacks import Equivocator
-from tests.cases import long_cases
 from tests.consensus.counter_cluster import CounterCluster
 from tests.simulated import scenarios
 from tests.simulated.scenarios import schedule_increments, schedule_random_faults
 
-SEEDS = [0, *long_cases(1, 2, 3)]
-
 
 @pytest.mark.slow
 @pytest.mark.parametrize("n", [4, 5, 7])
-@pytest.mark.parametrize("seed", SEEDS)
 @pytest.mark.parametrize("targets", ["anybody", "the faulty"], ids=["any", "byzantine"])
 def test_safety_holds_when_nodes_mark_different_validators_as_faulty(
     n: int, seed: int, targets: str

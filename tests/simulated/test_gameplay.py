@@ -8,12 +8,11 @@ from node.game.operations import CreateSession, PlaceBet, Roll, Sit
 from node.game.pause import HEARTBEAT_MS, HEARTBEATS_MAX
 from node.game.receipts import DONE
 from node.replica.membership import SetVote
-from tests.cases import long_cases
 from tests.harness.craps_cluster import CRAPS, CrapsCluster
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("n", [1, 2, 3, 4, *long_cases(7)])
+@pytest.mark.parametrize("n", [1, 2, 3, 4])
 def test_all_nodes_agree_on_balances_after_eight_rolls(n: int) -> None:
     table = CrapsCluster(n, seed=1, signatures="ed25519" if n == 4 else "fake")
     table.play(8, limit_ms=300_000)

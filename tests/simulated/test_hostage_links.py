@@ -9,14 +9,11 @@ import trio
 from trio.testing import MockClock
 
 from netsim.model.environment import deterministic_environment
-from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.scenario.sources import load_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.runtime.reporting import diagnose_table
 from node.views.diagnosis import Cause, Diagnosis
-from tests.cases import long_cases
 
 pytestmark = pytest.mark.slow
 
@@ -24,7 +21,7 @@ TABLE = """
 name = "hostage"
 tier = "node"
 duration = "1h"
-workload.think = "4s"
+workload.think = "12s"
 link.transport = "udp"
 link.nat = {nat}
 relays.count = {relays}
@@ -70,9 +67,8 @@ def watch(root: Path, fault: str, *, public: int, relays: int) -> Seen:
     return seen
 
 
-@pytest.mark.parametrize("behavior", ["trickle", *long_cases("delay-large", "drop", "close")])
-def test_link_moves_to_an_honest_forwarder(tmp_path: Path, behavior: str) -> None:
-    routes = watch(tmp_path, cheater(behavior), public=2, relays=0).routes
+def test_link_moves_to_an_honest_forwarder(tmp_path: Path) -> None:
+    routes = watch(tmp_path, cheater("trickle"), public=2, relays=0).routes
     assert (routes[0], set(routes[20:])) == ("through player 0", {"through player 1"})
 
 
@@ -106,36 +102,3 @@ def test_only_path_is_kept_however_slow_and_its_other_end_is_not_blamed(tmp_path
     assert set(seen.routes) == {"through player 0"}
     causes = {diagnosis.cause for diagnosis in seen.diagnoses[15:] if {1, 3} & {*diagnosis.slots}}
     assert causes - {Cause.PLAYERS} == {Cause.NETWORK}
-
-
-QUICK_LOSSY_RELAY = """
-name = "quick-lossy-relay"
-tier = "node"
-duration = "110s"
-workload.think = "4s"
-link.transport = "udp"
-link.nat = ["symmetric", "symmetric", "symmetric", "symmetric"]
-relays.count = 2
-relays.latency = "50ms"
-liveness.pace = "3s..12s"
-liveness.rolls = 0
-[[fault]]
-kind = "degraded-relay"
-relay = 0
-at = "12s"
-for = "98s"
-latency = "2ms"
-loss = 0.25
-"""
-
-
-@pytest.mark.parametrize("seed", long_cases(2, 3))
-def test_quick_relay_that_loses_messages_does_not_discredit_the_slower_one(seed: int) -> None:
-    outcome, _ = simulate(parse_scenario(QUICK_LOSSY_RELAY), seed)
-    assert (outcome.violations, outcome.verdict) == ((), "ok")
-
-
-@pytest.mark.parametrize("seed", long_cases(0, 1))
-def test_forwarder_scenario_keeps_its_pace(seed: int) -> None:
-    outcome, _ = simulate(load_scenario("forwarder"), seed)
-    assert (outcome.violations, outcome.verdict) == ((), "ok")

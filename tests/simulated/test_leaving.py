@@ -10,7 +10,6 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Roll, Sit
 from node.game.receipts import DONE, ReceiptCode
 from node.replica.membership import EndGame, Remove, SetVote
-from tests.cases import long_cases
 from tests.harness.craps_cluster import CrapsCluster
 from tests.simulated.scenarios import is_vote_or_certificate
 
@@ -37,7 +36,6 @@ def close_roll_without_settling(table: CrapsCluster, shooter: int, *bets: PlaceB
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(2))
 def test_removed_node_may_stop_only_after_peers_enter_next_epoch(seed: int) -> None:
     table = CrapsCluster(4, seed, links=Links(loss=300))
     remove(table, 3)
@@ -179,26 +177,26 @@ def test_node_that_was_offline_learns_of_the_end_from_one_restarted_peer() -> No
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [2, 3, 4, 7, *long_cases(0, 1, 5, 6)])
-def test_no_sequence_of_departures_stalls_a_table(seed: int) -> None:
+@pytest.mark.parametrize("count", [2, 3, 4, 5])
+def test_no_sequence_of_departures_stalls_a_table(count: int, seed: int) -> None:
     """Validators leave at random times, some at once, and stop when the others have the seal."""
     table = CrapsCluster(5, seed, links=Links(loss=50))
     network, rng = table.network, table.network.rng
     table.play(1, limit_ms=300_000)
-    leavers = range(rng.randint(1, 5))
+    leavers = range(count)
     for index in leavers:
         delay_ms = rng.choice((0, 0, 30, 5_000, 25_000))
         network.at(network.now_ms + delay_ms, partial(table.submit, index, SetVote(0)))
     limit_ms = network.now_ms + 120_000
     while any(map(network.is_up, leavers)):
         assert network.now_ms < limit_ms
-        table.play_turn(100, range(len(leavers), 5))
+        table.play_turn(100, [index for index in range(count, 5) if rng.random() < 0.2])
         for index in filter(network.is_up, leavers):
             replica = table.replicas[index]
             membership = replica.final.membership
             running = {*filter(network.is_up, membership.validator_slots)} - {index}
             if not replica.is_validator and running <= {*replica.peers_in_epoch}:
                 network.crash(index)
-    for index in range(len(leavers), 5):
+    for index in range(count, 5):
         code = table.submit_and_wait(index, SetVote(1)).code
-        assert table.replicas[index].final.membership.has_ended == (len(leavers) > 3), code
+        assert table.replicas[index].final.membership.has_ended == (count > 3), code

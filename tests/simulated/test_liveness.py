@@ -3,34 +3,30 @@
 import pytest
 
 from consensus.protocol.effects import CertificateLogged
-from consensus.protocol.messages import FrameType, VoteKind
+from consensus.protocol.messages import SKIPS_MAX, FrameType, VoteKind
+from consensus.simplex.views import VOTE_VIEWS_MAX
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
-from tests.cases import long_cases
 from tests.consensus.counter_cluster import CounterCluster
 from tests.simulated import scenarios
 from tests.simulated.scenarios import crash_soon, schedule_increments
 
 
 @pytest.mark.parametrize("n", [4, 7])
-@pytest.mark.parametrize("seed", range(4))
 def test_node_that_missed_last_finalization_receives_it_from_idle_peers(n: int, seed: int) -> None:
     scenarios.run_lost_finalization(n, seed)
 
 
-@pytest.mark.parametrize("seed", range(4))
 def test_view_with_split_finalize_and_nullify_votes_is_resolved_by_one_empty_block(
     seed: int,
 ) -> None:
     scenarios.run_split_finalization(4, seed)
 
 
-@pytest.mark.parametrize("seed", range(4))
 def test_idle_node_joins_peers_in_nullifying_view_of_crashed_leader(seed: int) -> None:
     scenarios.run_missed_action(4, seed)
 
 
-@pytest.mark.parametrize("seed", range(4))
 def test_nodes_that_left_view_with_different_certificates_agree_in_next_view(seed: int) -> None:
     scenarios.run_split_certificates(4, seed)
 
@@ -59,12 +55,11 @@ def test_low_load_produces_about_one_block_per_action(n: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("crashed", [0, 1, *long_cases(2, 3)])
-def test_cluster_recovers_from_node_crash_at_any_step(crashed: int) -> None:
+def test_cluster_recovers_from_node_crash_at_any_step(seed: int) -> None:
     for effects in range(0, 60, 2):
-        table = CounterCluster(4, seed=effects)
+        table = CounterCluster(4, seed=seed + effects)
         table.network.run(150)
-        crash_soon(table.network, crashed, effects, down_ms=300)
+        crash_soon(table.network, seed % 4, effects, down_ms=300)
         schedule_increments(table, 6, every_ms=60)
         table.network.run(2_000)
         table.settle()
@@ -99,14 +94,14 @@ def test_node_with_one_way_links_does_not_block_other_nodes(can_receive: bool) -
     assert table.totals() == [20] * 4
 
 
-@pytest.mark.long
-def test_single_block_is_finalized_after_500_nullified_views() -> None:
+@pytest.mark.slow
+def test_single_block_is_finalized_after_more_nullified_views_than_any_limit() -> None:
     # High latency reduces the number of retransmissions.
     slow_links = Links(latency=DurationDistribution("uniform(700ms,900ms)"))
     table = CounterCluster(4, seed=4, links=slow_links)
     table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.PROPOSAL
     table.increment(b"x", at=0)
-    while min(node.engine.view for node in table.nodes) < 500:
+    while min(node.engine.view for node in table.nodes) < SKIPS_MAX + VOTE_VIEWS_MAX:
         table.network.run(table.network.now_ms + 60_000)
     table.network.should_drop = None
     table.settle()

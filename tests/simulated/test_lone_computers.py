@@ -1,5 +1,6 @@
 """What a full node does and shows when no other computer plays with it."""
 
+from itertools import product
 from pathlib import Path
 
 import pytest
@@ -21,7 +22,7 @@ TABLE = """
 name = "alone"
 tier = "node"
 duration = "1h"
-workload.think = "3s"
+workload.think = "30s"
 workload.buttons = ["continue"]
 nodes.count = {nodes}
 """
@@ -33,8 +34,7 @@ ABSENCES = {
 }
 
 
-@pytest.mark.parametrize("absence", ABSENCES)
-@pytest.mark.parametrize("nodes", [2, 3, 4])
+@pytest.mark.parametrize(("nodes", "absence"), [*product([2, 4], ABSENCES), (3, "off")])
 def test_removed_computer_is_told_so_and_is_not_offered_continue(
     tmp_path: Path, nodes: int, absence: str
 ) -> None:

@@ -21,7 +21,7 @@ name = "hole"
 tier = "{tier}"
 duration = "{duration}"
 [nodes]
-count = 4
+count = {count}
 [workload]
 think = "{think}"
 [link]
@@ -41,7 +41,7 @@ def black_hole_scenario(nodes: str, extra: str = "", **overrides: str) -> str:
     """Return the text of a scenario with a black hole, by default from second 1 to 19."""
     defaults = {"tier": "core", "duration": "20s", "length": "18s", "think": "400ms"}
     return SCENARIO_TEMPLATE.format(
-        nodes=nodes, extra=extra, **{"stream": "false", **defaults, **overrides}
+        nodes=nodes, extra=extra, **{"count": "4", "stream": "false", **defaults, **overrides}
     )
 
 
@@ -82,9 +82,11 @@ def test_table_resumes_after_mtu_black_hole_heals(stream: str) -> None:
     assert (outcome.violations, outcome.verdict) == ((), "ok")
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_full_node_simulation_closes_stalled_links_and_resumes_after_mtu_black_hole_heals() -> None:
-    text = black_hole_scenario('"all"', tier="node", duration="52s", length="50s", think="4s")
+    text = black_hole_scenario(
+        '"all"', tier="node", count="2", duration="52s", length="50s", think="4s"
+    )
     outcome, _ = simulate(parse_scenario(text), 1)
     assert (outcome.violations, outcome.verdict) == ((), "ok")
 

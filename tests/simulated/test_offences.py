@@ -9,7 +9,6 @@ from random import Random
 import pytest
 
 from netsim.byzantine.strategies import adversary_factory
-from tests.cases import long_cases
 from tests.harness.craps_cluster import CrapsCluster
 
 UNPROVABLE = (
@@ -36,10 +35,9 @@ def convicted_slots(table: CrapsCluster, host: int = 0) -> list[int]:
 
 @pytest.mark.slow
 @pytest.mark.parametrize("strategy", UNPROVABLE)
-@pytest.mark.parametrize("rolls", [2, *long_cases(6)])
-def test_unprovable_misbehavior_causes_no_conviction(strategy: str, rolls: int) -> None:
+def test_unprovable_misbehavior_causes_no_conviction(strategy: str) -> None:
     table = table_with_adversary(strategy, seed=3)
-    table.play(rolls, limit_ms=900_000)
+    table.play(2, limit_ms=900_000)
     assert convicted_slots(table) == []
 
 

@@ -11,23 +11,10 @@ from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 
 SCENARIO_FILES = sorted((Path(__file__).parent / "regressions").glob("*.toml"))
-LONG = (
-    "notarized-block-on-a-fork",
-    "seal-applied-before-its-tails",
-    "validators-dropped-after-message-loss",
-)
-"""Runs with six or seven nodes. The tests of the engine and of epochs cover the same rules."""
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    "path",
-    [
-        pytest.param(path, marks=pytest.mark.long if path.name.startswith(LONG) else ())
-        for path in SCENARIO_FILES
-    ],
-    ids=lambda path: path.stem,
-)
+@pytest.mark.parametrize("path", SCENARIO_FILES, ids=lambda path: path.stem)
 def test_regression_scenario_has_no_violations(path: Path) -> None:
     seed = int(path.stem.rpartition(".")[2])
     outcome, _ = simulate(parse_scenario(path.read_text(encoding="utf-8"), path.name), seed)

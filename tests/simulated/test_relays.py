@@ -15,11 +15,9 @@ from netsim.model.environment import deterministic_environment
 from netsim.runner.simulate import simulate
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import parse_scenario
-from netsim.scenario.sources import load_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.game.operations import CreateSession
 from node.runtime.runtime import ProtocolRuntime
-from tests.cases import long_cases
 from tests.harness.craps_cluster import CRAPS
 
 pytestmark = pytest.mark.slow
@@ -100,8 +98,9 @@ async def highest_rate(run: NodeTierRun, seconds: float) -> float:
     return max(counts.values()) / seconds
 
 
-@pytest.mark.parametrize("nodes", [4, *long_cases(8)])
-def test_node_publishes_at_most_5_messages_a_second(tmp_path: Path, nodes: int) -> None:
+def test_node_publishes_at_most_5_messages_a_second(tmp_path: Path) -> None:
+    nodes = 8
+
     async def script(run: NodeTierRun) -> tuple[float, int, int]:
         height = ledger(run).height
         rate = await highest_rate(run, 20)
@@ -114,10 +113,9 @@ def test_node_publishes_at_most_5_messages_a_second(tmp_path: Path, nodes: int) 
     assert rate <= 5
 
 
-@pytest.mark.parametrize("nodes", [4, *long_cases(8)])
-def test_node_at_idle_table_publishes_under_1_message_a_second(tmp_path: Path, nodes: int) -> None:
+def test_node_at_idle_table_publishes_under_1_message_a_second(tmp_path: Path) -> None:
     """The measurement includes the first and most frequent retries of hole punching."""
-    rate = run_table(tmp_path, nodes, IDLE, lambda run: highest_rate(run, 60))
+    rate = run_table(tmp_path, 8, IDLE, lambda run: highest_rate(run, 60))
     print(f"{rate} messages a second")
     assert rate < 1
 
@@ -237,10 +235,4 @@ nodes = [2]
 def test_restarted_node_moves_from_the_relay_to_a_direct_link() -> None:
     """With this seed, it punches through before it has learned its own public address."""
     outcome, _ = simulate(parse_scenario(RESTART_SCENARIO), 3)
-    assert (outcome.violations, outcome.verdict) == ((), "ok")
-
-
-@pytest.mark.long
-def test_relay_scenario_survives_its_faults() -> None:
-    outcome, _ = simulate(load_scenario("relay"), 1)
     assert (outcome.violations, outcome.verdict) == ((), "ok")

@@ -34,7 +34,7 @@ def relink_seconds(
         mesh.model.block(PAIRS)
         if is_smaller_blind:
             smaller.set_addresses(greater, f"10.9.9.9:{PORT}")
-        await trio.sleep(OUTAGE_SECONDS + 1.7 * seed)
+        await trio.sleep(OUTAGE_SECONDS + 1.7 * (seed % 5))
         mesh.model.unblock(PAIRS)
         healed_at = trio.current_time()
         on_heal(smaller, greater)
@@ -47,10 +47,10 @@ def relink_seconds(
 
 @pytest.mark.parametrize("is_smaller_blind", [False, True])
 def test_peers_link_within_one_backoff_if_either_knows_the_others_address(
-    is_smaller_blind: bool,
+    is_smaller_blind: bool, seed: int
 ) -> None:
-    durations = [relink_seconds(seed, is_smaller_blind=is_smaller_blind) for seed in range(3)]
-    assert max(durations) < backoff.DIRECT.pause_max + 0.5
+    seconds = relink_seconds(seed, is_smaller_blind=is_smaller_blind)
+    assert seconds < backoff.DIRECT.pause_max + 0.5
 
 
 @pytest.mark.parametrize(
@@ -61,12 +61,11 @@ def test_peers_link_within_one_backoff_if_either_knows_the_others_address(
     ],
     ids=["network is back", "address announced"],
 )
-def test_event_that_makes_the_backoff_pointless_ends_it(on_heal: OnHeal) -> None:
-    durations = [relink_seconds(seed, is_smaller_blind=True, on_heal=on_heal) for seed in range(3)]
-    assert max(durations) < 0.5
+def test_event_that_makes_the_backoff_pointless_ends_it(on_heal: OnHeal, seed: int) -> None:
+    assert relink_seconds(seed, is_smaller_blind=True, on_heal=on_heal) < 0.5
 
 
-def test_isolated_peer_finds_a_forwarder_within_seconds_after_a_long_outage() -> None:
+def test_isolated_peer_finds_a_forwarder_within_seconds_after_a_long_outage(seed: int) -> None:
     durations = []
 
     async def measure(mesh: UdpMesh) -> None:
@@ -78,6 +77,5 @@ def test_isolated_peer_finds_a_forwarder_within_seconds_after_a_long_outage() ->
         await mesh.peers[0].until_up(1)
         durations.append(trio.current_time() - linked_at)
 
-    for seed in range(2):
-        run_in_virtual_time(seed, 0.0, measure)
-    assert max(durations) < backoff.DIRECT.second_dial + 1
+    run_in_virtual_time(seed, 0.0, measure)
+    assert durations[0] < backoff.DIRECT.second_dial + 1

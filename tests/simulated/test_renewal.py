@@ -44,7 +44,6 @@ def test_table_of_four_gets_dice_although_two_validators_were_restored_before_an
     assert table.replicas[0].final.membership.epoch == 1
 
 
-@pytest.mark.long
 def test_dice_do_not_run_out_after_two_of_four_validators_were_restored() -> None:
     table = CrapsCluster(4, seed=1, links=LAN)
     table.play(1, limit_ms=60_000)

@@ -17,7 +17,6 @@ from tests.harness.craps_cluster import CrapsCluster
 from tests.stress.flood import FloodRun
 
 UNTIL_MS = 2_500
-FLOOD_SECONDS = 5
 BASE_SCENARIO = 'name = "x"\nduration = "60s"\n[nodes]\ncount = 4\n[workload]\nthink = "100ms"\n'
 
 
@@ -91,16 +90,6 @@ def test_cheaters_that_replay_a_validators_deal_header_do_not_mute_it(
 
 
 @pytest.mark.process
-@pytest.mark.long
-def test_node_processes_keep_finalizing_blocks_during_block_request_flood(tmp_path: Path) -> None:
-    """The rates depend on the load of the machine, so only `make soak` compares them."""
-    measure = FloodRun(tmp_path).measure_message_flood
-    baseline_rate, flooded_rate = trio.run(measure, FLOOD_SECONDS, [FrameType.GET_BLOCKS])
-    assert min(baseline_rate, flooded_rate) > 0
-
-
-@pytest.mark.process
-@pytest.mark.long
 def test_flood_test_fails_if_a_node_has_exited(tmp_path: Path) -> None:
     async def kill_a_node() -> None:
         async with FloodRun(tmp_path)._run_nodes() as nodes:

@@ -5,12 +5,11 @@ saved as a scenario file that `netsim run` reproduces exactly.
 """
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 from typing import ClassVar
 
 import pytest
+from click.testing import CliRunner
 from hypothesis import HealthCheck, Phase, settings, strategies as st
 from hypothesis.stateful import (
     RuleBasedStateMachine,
@@ -23,6 +22,7 @@ from hypothesis.stateful import (
 from msgspec.structs import replace
 from typing_extensions import override
 
+from netsim.__main__ import cli
 from netsim.model.determinism import determinism_guard
 from netsim.model.distributions import ClockJump, Duration, DurationDistribution, Window
 from netsim.runner.shrink import shrink
@@ -301,8 +301,7 @@ def test_random_operations_and_faults_violate_no_invariant() -> None:
     search(EXAMPLES, RUNS_MAX)
 
 
-@pytest.mark.process
-@pytest.mark.long
+@pytest.mark.slow
 def test_planted_bug_is_shrunk_to_scenario_file_that_netsim_run_reproduces(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
@@ -315,21 +314,12 @@ def test_planted_bug_is_shrunk_to_scenario_file_that_netsim_run_reproduces(
     saved = parse_scenario(path.read_text(encoding="utf-8"))
     # The scenario was shrunk from the seating operations plus up to 30 steps.
     assert len(saved.operation) + len(saved.fault) <= saved.table_size + 3
-    argv = ["netsim", "run", str(path), "--no-save"]
-    code = (
-        "import sys; from tests.planted.bugs import BUGS, planted; "
-        "from netsim.__main__ import main\n"
-        f"sys.argv = {argv}\n"
-    )
-    with_bug = (
-        f"[bug] = [bug for bug in BUGS if bug.name == {PLANTED_BUG!r}]\nwith planted(bug): main()"
-    )
-    for call, exit_code in ((with_bug, 1), ("main()", 0)):
-        process = subprocess.run(
-            [sys.executable, "-c", code + call], capture_output=True, text=True, check=False
-        )
-        assert process.returncode == exit_code, process.stdout + process.stderr
-        assert exit_code == 0 or str(failure.value).partition(": netsim run")[0] in process.stdout
+    command = ["run", str(path), "--no-save"]
+    with planted(bug):
+        result = CliRunner().invoke(cli, command)
+    assert result.exit_code == 1
+    assert str(failure.value).partition(": netsim run")[0] in result.stdout
+    assert CliRunner().invoke(cli, command).exit_code == 0
 
 
 @pytest.mark.slow

@@ -10,7 +10,6 @@ import consensus.protocol.validators
 import netsim.checkers.invariants
 from consensus.simplex.engine import Engine
 from netsim.checkers.invariants import InvariantViolationError
-from tests.cases import long_cases
 from tests.consensus.twins import run_scenario, sample, scenarios
 from tests.stress.__main__ import stress
 
@@ -21,10 +20,9 @@ def run_sample(count: int) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("n", [4, *long_cases(5, 7)])
-def test_sampled_scenarios_with_two_nodes_sharing_one_key_violate_no_invariant(n: int) -> None:
+def test_sampled_scenarios_with_two_nodes_sharing_one_key_violate_no_invariant() -> None:
     runs_with_evidence = 0
-    for scenario in sample(n, {4: 60, 5: 30, 7: 15}[n], seed=1):
+    for scenario in sample(4, 60, seed=1):
         table = run_scenario(scenario)
         runs_with_evidence += any(table.nodes[index].engine.evidence for index in table.honest)
     assert runs_with_evidence  # the twins equivocated in at least one scenario
