@@ -34,7 +34,6 @@ def run_line(line: str, previous_output: str) -> tuple[int, str]:
     return result.exit_code, result.stdout
 
 
-@pytest.mark.long
 @pytest.mark.process
 def test_tutorial_finds_shrinks_and_reports_the_planted_bug(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch

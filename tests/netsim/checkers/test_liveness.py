@@ -253,7 +253,7 @@ def test_restore_is_skipped_only_if_a_cheater_is_the_only_other_validator(
     assert run._injector.restored == restored
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seed",
     [

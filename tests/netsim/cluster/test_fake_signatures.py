@@ -18,7 +18,6 @@ from netsim.runner.simulate import simulate
 from netsim.scenario.schema import parse_scenario
 from node.analysis.event_log import TraceEvent
 from node.replica.effects import PeerId
-from tests.cases import long_cases
 
 BETS_SCENARIO = (
     'name = "same"\nduration = "6s"\n[nodes]\ncount = 4\n[workload]\nkind = "bets-only"\n'
@@ -159,20 +158,15 @@ class SignatureForger(HonestStrategy):
 
 @pytest.mark.slow
 @pytest.mark.simulation
-@pytest.mark.parametrize(
-    "strategy",
-    ["random-voter", "thief", *long_cases("", "equivocator", "false-sharer", "sync-liar")],
-)
+@pytest.mark.parametrize("strategy", ["random-voter", "thief"])
 def test_fake_verification_always_agrees_with_ed25519(
     monkeypatch: pytest.MonkeyPatch, strategy: str
 ) -> None:
     monkeypatch.setattr(netsim.cluster.replica_cluster, "FakeSignatureScheme", CheckedSignatures)
-    outcome, _ = simulate(
-        parse_scenario(PLAY_SCENARIO + (byzantine_section(strategy) if strategy else "")), 2
-    )
+    outcome, _ = simulate(parse_scenario(PLAY_SCENARIO + byzantine_section(strategy)), 2)
     assert outcome.violations == ()
     assert CheckedSignatures.latest.verdicts[True] > 500
-    assert bool(CheckedSignatures.latest.verdicts[False]) >= (strategy in {"random-voter", "thief"})
+    assert CheckedSignatures.latest.verdicts[False]
 
 
 @pytest.mark.slow

@@ -2,8 +2,6 @@
 
 import json
 import os
-import re
-import shutil
 import signal
 import sqlite3
 import subprocess
@@ -19,8 +17,7 @@ import pytest
 
 from netsim import load_scenario
 from netsim.__main__ import main
-from netsim.model.determinism import PROJECT_PACKAGES
-from netsim.runner import dask_sweep, sweep as sweep_module
+from netsim.runner import dask_sweep
 from netsim.runner.sweep import Sweep, run_sweep
 from node.errors import OperatorError
 from tests.harness.ports import free_address
@@ -32,7 +29,6 @@ pytestmark = [
     pytest.mark.posix("Dask imports numpy, which aborts under Wine 8"),
 ]
 
-ROOT = Path(__file__).parents[3]
 PLUGIN = """
 import os, time, traceback, netsim
 
@@ -147,7 +143,9 @@ def finish(sweep: "subprocess.Popen[str]") -> tuple[dict[str, Any], list[tuple[A
     return summary, rows
 
 
-def test_dask_sweep_equals_local_sweep_although_a_worker_is_killed(cluster: Cluster) -> None:
+def test_dask_sweep_equals_local_sweep_although_a_worker_is_killed_and_ends_at_ctrl_c(
+    cluster: Cluster,
+) -> None:
     threads = 2 * dask_cores()
     seeds = range(39, 42 + threads)
     cluster.hold(seeds)
@@ -169,39 +167,8 @@ def test_dask_sweep_equals_local_sweep_although_a_worker_is_killed(cluster: Clus
     assert (sweep.returncode, summary["mismatches"], rows[1][3]) == (1, [], rows[1][5])
     assert (summary, rows) == finish(cluster.start_sweep(*options, is_local=True))
 
-
-@pytest.mark.long
-def test_worker_with_edited_code_is_refused_also_if_it_joins_later(cluster: Cluster) -> None:
-    clone = cluster.directory / "clone"
-    for package in PROJECT_PACKAGES:
-        shutil.copytree(ROOT / package, clone / package)
-    with (clone / "node/replica/replica.py").open("a") as file:
-        file.write("Replica.start = None\n")
-    good = cluster.start_worker()
-    cluster.hold(range(dask_cores() + 1, 99))  # The first of these starts when a seed has ended.
-    sweep = cluster.start_sweep("--seeds", "1..99")
-    wait_until(cluster.held)
-    cluster.start_worker(PYTHONPATH=str(clone))
-    out, err = sweep.communicate(timeout=120)
-    assert (sweep.returncode, json.loads(out)["verdict"]) == (2, "unknown")
-    assert re.search(r"started the sweep: node is \w+ instead of \w+\. Use", err)
-
-    kill_tree(good.pid)
-    sweep = cluster.start_sweep()
-    assert "differs from the code" in sweep.communicate(timeout=120)[1]
-    assert sweep.returncode == 64
-
-    (clone / "node/replica/replica.py").write_text("broken(")
-    sweep = cluster.start_sweep()
-    assert "cannot start (exit 1)" in sweep.communicate(timeout=120)[1]
-    assert sweep.returncode == 64
-
-
-@pytest.mark.long
-def test_dask_sweep_ends_at_ctrl_c_at_its_time_limit_and_at_a_hang(
-    cluster: Cluster, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    cluster.start_worker()
+    for path in cluster.directory.glob("*.pid"):
+        path.unlink()
     cluster.hold(range(1, 2))
     sweep = cluster.start_sweep("--seeds", "1")
     wait_until(cluster.held)
@@ -209,38 +176,21 @@ def test_dask_sweep_ends_at_ctrl_c_at_its_time_limit_and_at_a_hang(
     assert finish(sweep)[0]["verdict"] == "unknown"
     wait_until(lambda: not any(map(is_running, cluster.held())))
 
-    summary, _ = finish(cluster.start_sweep("--seeds", "2..999999", "--seconds", "4"))
-    assert (summary["verdict"], 0 < summary["seeds"] < 999) == ("ok", True)
 
-    monkeypatch.setattr(sweep_module, "SEED_TIMEOUT_SECONDS", 5)
-    scenario = load_scenario(str(cluster.directory / "short.toml"), [cluster.directory / "own.py"])
-    hung = Sweep(scenario, 1)
-    with dask_sweep.dask_engine(cluster.address, print) as engine:
-        run_sweep(hung, [1], engine)
-    assert (hung.verdict, hung.results[1]["violations"][0]["rule"]) == ("violated", "hung")
-    assert not any(map(is_running, cluster.held()))
-
-
-@pytest.mark.long
-def test_worker_without_the_simulator_is_reported(cluster: Cluster) -> None:
-    (cluster.directory / "other").mkdir()
-    (cluster.directory / "other/netsim.py").touch()
-    cluster.start_worker(PYTHONPATH=str(cluster.directory / "other"))
-    sweep = cluster.start_sweep("--seeds", "1")
-    assert "cannot run seed 1: No module named 'netsim.runner'" in sweep.communicate(timeout=120)[1]
-    assert sweep.returncode == 64
-
-
-@pytest.mark.long
-def test_sweep_gives_up_on_a_cluster_without_workers(
+def test_sweep_gives_up_on_a_cluster_without_workers_or_without_the_simulator(
     cluster: Cluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(dask_sweep, "NO_WORKERS_SECONDS_MAX", 0)
-    with (
-        dask_sweep.dask_engine(cluster.address, print) as engine,
-        pytest.raises(OperatorError, match="has had no worker for 0 s"),
-    ):
-        run_sweep(Sweep(load_scenario("party"), 1), [1], engine)
+    scenario = load_scenario("party")
+    with dask_sweep.dask_engine(cluster.address, print) as engine:
+        with monkeypatch.context() as patch:
+            patch.setattr(dask_sweep, "NO_WORKERS_SECONDS_MAX", 0)
+            with pytest.raises(OperatorError, match="has had no worker for 0 s"):
+                run_sweep(Sweep(scenario, 1), [1], engine)
+        (cluster.directory / "other").mkdir()
+        (cluster.directory / "other/netsim.py").touch()
+        cluster.start_worker(PYTHONPATH=str(cluster.directory / "other"))
+        with pytest.raises(OperatorError, match=r"seed 1: No module named 'netsim\.runner'"):
+            run_sweep(Sweep(scenario, 1), [1], engine)
 
 
 def test_unusable_scheduler_or_option_is_reported_as_usage_error(

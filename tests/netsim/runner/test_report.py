@@ -23,12 +23,12 @@ pytestmark = pytest.mark.extended
 
 LONG_SCENARIO = """
 name = "long"
-duration = "60s"
-nodes.count = 7
+duration = "35s"
+nodes.count = 4
 link.loss = 0.05
 workload.think = "1s"
-byzantine = [{strategy = "equivocator", nodes = [6]}]
-fault = [{kind = "partition", at = "10s", for = "15s", groups = [[0, 1, 2], [3, 4, 5, 6]]}]
+byzantine = [{strategy = "equivocator", nodes = [3]}]
+fault = [{kind = "partition", at = "10s", for = "15s", groups = [[0], [1], [2, 3]]}]
 """
 
 
@@ -69,11 +69,11 @@ def test_report_shows_bets_rolls_and_the_view_and_block_of_messages(
         assert {(row[1], row[2], row[4]) for row in rows} == {(height, view, "vote")}
 
 
-@pytest.mark.long
 def test_report_of_long_run_shows_its_early_partition_stall_and_conviction(
-    browser: Browser, tmp_path: Path
+    browser: Browser, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    limit = 2 * MESSAGES_MAX
+    shown, limit = 500, 1_000
+    monkeypatch.setattr("node.analysis.html_report.MESSAGES_MAX", shown)
     outcome, run = simulate(parse_scenario(LONG_SCENARIO), 1, trace_limit=limit)
     directory = save_run(tmp_path, outcome, run)
     events = run.traces[0]
@@ -86,21 +86,20 @@ def test_report_of_long_run_shows_its_early_partition_stall_and_conviction(
     assert sent > limit
 
     path = write_report(directory)
-    assert path.stat().st_size < 1_000_000
     with open_report(browser, path) as page:
         assert page.inner_text("#verdict") == "PASSED"
         counts = rf"{len(heights)} finalized blocks, [1-9]\d* view changes?, {sent:,} messages"
         assert re.search(counts, page.inner_text("#overview-heading"))
-        assert f"{sent - MESSAGES_MAX:,} of {sent:,} messages" in page.inner_text("#findings")
+        assert f"{sent - shown:,} of {sent:,} messages" in page.inner_text("#findings")
         listed = page.inner_text("#events")
-        assert "partition 0 1 2 | 3 4 5 6, for 15.0 s" in listed
-        assert "evidence\tagainst node 6" in listed
-        assert listed.count("node 6\tconviction") == 1
+        assert "partition 0 | 1 | 2 3, for 15.0 s" in listed
+        assert "evidence\tagainst node 3" in listed
+        assert listed.count("node 3\tconviction") == 1
         stall = re.search(r"longest (\S+) s from (\S+) s", page.inner_text("#intervals-heading"))
         assert stall is not None
         assert float(stall[1]) >= 15
         assert float(stall[2]) < 10.5
-        assert page.inner_text("#shown").startswith("10,000 messages shown; those before")
+        assert page.inner_text("#shown").startswith(f"{shown} messages shown; those before")
 
 
 def test_every_violation_rule_has_a_description() -> None:

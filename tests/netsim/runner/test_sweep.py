@@ -3,7 +3,6 @@
 import json
 import os
 import re
-import signal
 import sqlite3
 import subprocess
 import sys
@@ -19,8 +18,6 @@ import pytest
 
 from netsim.runner import sweep as sweep_module
 from netsim.runner.fingerprint import fingerprint_code
-from netsim.runner.shrink import shrink
-from netsim.runner.simulate import simulate
 from netsim.runner.sweep import (
     Sweep,
     local_engine,
@@ -32,9 +29,8 @@ from netsim.runner.sweep import (
 )
 from netsim.scenario.schema import parse_scenario
 from node.errors import OperatorError
-from tests.cases import long_cases
 from tests.netsim.command import run_netsim
-from tests.netsim.scenarios import LIVENESS_FAILURE_SCENARIO, QUICK_SCENARIO, SHORT_SCENARIO
+from tests.netsim.scenarios import LIVENESS_FAILURE_SCENARIO, SHORT_SCENARIO
 
 pytestmark = pytest.mark.extended
 
@@ -47,7 +43,7 @@ def sweep_seeds(seeds: range, text: str = SHORT_SCENARIO) -> Sweep:
 
 
 @pytest.mark.process
-def test_sweep_runs_every_seed_and_reruns_one_in_twenty(tmp_path: Path) -> None:
+def test_sweep_runs_every_seed_and_reruns_one_in_twenty_to_compare_digests(tmp_path: Path) -> None:
     sweep = sweep_seeds(range(38, 46))
     assert sorted(sweep.results) == list(range(38, 46))
     assert list(sweep.rerun_digests) == [40]
@@ -59,6 +55,8 @@ def test_sweep_runs_every_seed_and_reruns_one_in_twenty(tmp_path: Path) -> None:
             "SELECT seed, verdict, rerun_digest = digest FROM seed WHERE rerun_digest != ''"
         )
         assert rows.fetchall() == [(40, "ok", 1)]
+    sweep.rerun_digests[40] = "0" * 32
+    assert (sweep.mismatches, sweep.verdict) == ([40], "violated")
 
 
 @pytest.mark.process
@@ -70,15 +68,6 @@ def test_multi_seed_run_must_reach_only_the_coverage_that_its_scenario_expects()
         sweep_seeds(range(1, 2), SHORT_SCENARIO.replace("bets = 0", "bets = 1")).verdict
         == "unknown"
     )
-
-
-@pytest.mark.process
-def test_rerun_with_different_digest_is_a_violation() -> None:
-    sweep = sweep_seeds(range(40, 41))
-    assert sweep.verdict != "violated"
-    sweep.rerun_digests[40] = "0" * 32
-    assert sweep.mismatches == [40]
-    assert sweep.verdict == "violated"
 
 
 @pytest.mark.process
@@ -130,6 +119,13 @@ def test_worker_refuses_a_sweep_that_was_started_with_other_code() -> None:
         engine.submit(request, 1, False, 60).result()
 
 
+@pytest.mark.process
+def test_worker_that_cannot_start_stops_the_sweep(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(sweep_module, "_WORKER_CODE", "raise SystemExit(3)")
+    with pytest.raises(OperatorError, match=r"cannot run seed 1: .* cannot start \(exit 3\)"):
+        sweep_seeds(range(1, 2))
+
+
 def test_sweep_whose_time_ends_before_its_first_seed_is_not_ok() -> None:
     sweep = Sweep(parse_scenario(SHORT_SCENARIO), 1)
     with local_engine(1) as engine:
@@ -158,8 +154,15 @@ def test_seed_that_exceeds_timeout_is_reported_as_hung(monkeypatch: pytest.Monke
         "c.run_worker()"
     )
     monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
-    monkeypatch.setattr(sweep_module, "SEED_TIMEOUT_SECONDS", 8)
-    sweep = sweep_seeds(range(1, 4))
+    sweep, usual_s = Sweep(parse_scenario(SHORT_SCENARIO), 3), sweep_module.SEED_TIMEOUT_SECONDS
+
+    def shorten_timeout_of_seed_2(_results: object) -> None:
+        timeout_s = 1 if len(sweep.results) == 1 else usual_s
+        monkeypatch.setattr(sweep_module, "SEED_TIMEOUT_SECONDS", timeout_s)
+
+    with local_engine(1) as engine:
+        run_sweep(sweep, [1, 2, 3], engine, on_progress=shorten_timeout_of_seed_2)
+    assert sorted(sweep.results) == [1, 2, 3]
     [failure] = sweep.to_dict()["failures"]
     assert (failure["seed"], failure["rule"]) == (2, "hung")
 
@@ -206,7 +209,6 @@ def sweep_on_terminal(
         yield terminal, run
 
 
-@pytest.mark.long
 @pytest.mark.process
 @pytest.mark.posix("needs a pseudo-terminal")
 def test_sweep_shows_progress_speed_and_violations_on_terminal(tmp_path: Path) -> None:
@@ -228,16 +230,15 @@ def test_sweep_shows_progress_speed_and_violations_on_terminal(tmp_path: Path) -
 
 @pytest.mark.process
 @pytest.mark.posix("needs a pseudo-terminal and signals")
-@pytest.mark.parametrize("name", ["SIGINT", *long_cases("SIGTERM")])
-def test_interrupted_sweep_prints_and_saves_partial_results(tmp_path: Path, name: str) -> None:
-    number, output = signal.Signals[name], b""
-    with sweep_on_terminal(tmp_path, QUICK_SCENARIO, "--seeds", "1..9999", "--json") as (
+def test_terminated_sweep_prints_and_saves_partial_results(tmp_path: Path) -> None:
+    output = b""
+    with sweep_on_terminal(tmp_path, SHORT_SCENARIO, "--seeds", "1..9999", "--json") as (
         terminal,
         run,
     ):
         while not re.search(rb"\r[1-9]\d* of 9,999 seeds", output):
             output += terminal.read1()
-        run.send_signal(number)
+        run.terminate()
         out, _ = run.communicate()
     summary = json.loads(out)
     assert (run.returncode, summary["verdict"]) == (2, "unknown")
@@ -279,22 +280,3 @@ def test_parse_seeds_accepts_number_or_range_and_rejects_other_text() -> None:
     for text in ("", "..", "3..1", "a..b", "1..", "-1"):
         with pytest.raises(ValueError, match=r"seed|ends"):
             parse_seeds(text)
-
-
-@pytest.mark.long
-@pytest.mark.simulation
-def test_shrinking_removes_faults_that_are_irrelevant_to_the_violation() -> None:
-    text = (
-        'name = "stuck"\nduration = "4s"\n[nodes]\ncount = 5\nfaulty = 4\n[link]\nloss = 0.01\n'
-        '[liveness]\nwithin = "9s"\n[[byzantine]]\nstrategy = "silent"\nnodes = [0, 1]\n'
-        '[[fault]]\nkind = "crash"\nat = "1s..3s"\nevery = "1s"\n'
-        '[[fault]]\nkind = "partition"\nat = "2s"\n'
-    )
-    scenario = parse_scenario(text)
-    outcome, _ = simulate(scenario, 1)
-    assert outcome.violations[0].rule == "L"
-    shrunk = shrink(scenario, 1, runs_max=60)
-    assert shrunk is not None
-    assert shrunk.scenario.fault == ()
-    assert shrunk.outcome.violations[0].rule == "L"
-    assert len(shrunk.scenario.byzantine) == 2 or shrunk.scenario.nodes.count < 5

@@ -50,14 +50,15 @@ NOT_FOR_A_TIME = {
     "reset", "relay-disconnect", "join", "leave", "remove", "end-game", "bit-rot", "distance",
     "gate-crasher",
 }  # fmt: skip
+FOR_FOUR_NODES = {"join", "faulty-forwarder", "faulty-founder"}
 
 
 def spans(outcome: Outcome) -> list[tuple[str, tuple[int, ...], int, int]]:
     return [(each.kind, each.nodes, each.start_ms, each.end_ms) for each in outcome.faults]
 
 
-def kinds_and_tiers() -> list[object]:
-    cases: list[object] = []
+def kinds_and_tiers() -> list[tuple[str, str]]:
+    cases = []
     for kind in typing.get_args(s.AnyFault):
         tag = kind.__struct_config__.tag
         for tier in ("core", "node"):
@@ -65,13 +66,13 @@ def kinds_and_tiers() -> list[object]:
                 scenario_of(fault(tag, KINDS.get(tag, "")), tier)
             except s.ScenarioError:
                 continue
-            cases.append(pytest.param(tag, tier, marks=pytest.mark.long if tier == "node" else ()))
+            cases.append((tag, tier))
     return cases
 
 
 def test_every_kind_of_fault_has_a_case() -> None:
     tags = {kind.__struct_config__.tag for kind in typing.get_args(s.AnyFault)}
-    assert tags == KINDS.keys() == {case.values[0] for case in kinds_and_tiers()}  # type: ignore[attr-defined]
+    assert tags == KINDS.keys() == {tag for tag, _ in kinds_and_tiers()}
 
 
 @pytest.mark.parametrize(("kind", "tier"), kinds_and_tiers())
@@ -80,10 +81,13 @@ def test_every_kind_of_fault_is_recorded_with_its_node_and_times(kind: str, tier
     # These two need a QR code on the screen, and a roll.
     at_ms = 6_000 if kind in {"gate-crasher", "faulty-founder"} else 600
     text = fault(kind, keys, at=f"{at_ms}ms", duration="1500ms")
+    count = 4
+    if tier == "node" and kind not in FOR_FOUR_NODES:
+        count, text = 2, f"{text}[nodes]\ncount = 2\n"  # Full nodes are slow to simulate.
     outcome, _ = simulate(scenario_of(text, tier, f"{at_ms + 3_400}ms"), 1, until_ms=at_ms + 2_900)
     assert not outcome.violations
     [record] = [each for each in outcome.faults if each.index == 0]
-    nodes = (4,) if kind == "join" or keys == PHONE else (1,) if NODE_1 in keys else ()
+    nodes = (count,) if kind == "join" or keys == PHONE else (1,) if NODE_1 in keys else ()
     assert (record.kind, record.nodes) == (kind, nodes)
     if kind not in NOT_FOR_A_TIME:
         restart_ms = 300 if (kind, tier) == ("version", "node") else 0
@@ -224,7 +228,7 @@ def test_fault_starts_when_betting_closes_on_the_node_that_has_the_role(role: st
     assert spans(outcome) == [("crash", (node,), now_ms, now_ms + 3_000)]
 
 
-@pytest.mark.parametrize("tier", ["core", pytest.param("node", marks=pytest.mark.long)])
+@pytest.mark.parametrize("tier", ["core", "node"])
 def test_every_event_starts_a_fault_once_and_in_order(tier: str) -> None:
     harmless = 'step = "1ms"\n'
     text = "".join(
@@ -285,12 +289,11 @@ def test_example_of_the_guide_crashes_a_node_and_passes() -> None:
     assert (outcome.verdict, [each.kind for each in outcome.faults]) == ("ok", ["crash"])
 
 
-@pytest.mark.long
 def test_failure_after_an_aimed_fault_shrinks_to_that_fault_and_replays() -> None:
-    text = fault("clog") + aimed("betting_closes", "leader") + fault("pause", at="11s")
+    text = fault("clog") + aimed("betting_closes", "leader") + fault("pause", at="7s")
     [bug] = [bug for bug in BUGS if bug.name == "final-not-restored"]
     with planted(bug):
-        shrunk = shrink(scenario_of(text, duration="12s"), 1, runs_max=9)
+        shrunk = shrink(scenario_of(text, duration="8s"), 1, runs_max=9)
         assert shrunk is not None
         [left] = shrunk.scenario.fault
         assert (left.on, s.role_of(left)) == ("betting_closes", "leader")

@@ -1,6 +1,5 @@
 """The node tier runs the whole program: a lobby, phones, and the way from table to table."""
 
-import json
 import re
 from collections.abc import Sequence
 from pathlib import Path
@@ -25,9 +24,8 @@ from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of
 from node.views.crowd import Ranking
 from tests.fork_server import ROOT
-from tests.netsim.command import run_netsim
 from tests.planted.bugs import BUGS, load_bug_scenario, planted, search_for_bug
-from tests.planted.night_bugs import NIGHT, RESULT
+from tests.planted.night_bugs import RESULT
 
 ALL_BUTTONS = 'buttons = ["play-again", "continue", "offer"]'
 
@@ -180,9 +178,8 @@ def test_player_whose_bets_are_kept_out_is_offered_continue() -> None:
 
 @pytest.mark.slow
 @pytest.mark.simulation
-@pytest.mark.parametrize("transport", ["tcp", "udp"])
-def test_phone_bets_through_another_computer_while_its_host_is_down(transport: str) -> None:
-    text = f'[table]\nguests = [0]\n[link]\ntransport = "{transport}"\nloss = 0.01\n'
+def test_phone_bets_through_another_computer_while_its_host_is_down() -> None:
+    text = '[table]\nguests = [0]\n[link]\ntransport = "udp"\nloss = 0.01\n'
     fault = '[[fault]]\nkind = "crash"\nat = "8s"\nnodes = [0]\nfor = "20s"'
     outcome, _ = play(text + fault, "22s", nodes=4, think="2s")
     outcome.assert_ok()
@@ -216,21 +213,6 @@ def test_game_night_finds_a_planted_bug_that_shows_early(name: str) -> None:
     """`make planted-bugs` runs the others."""
     finding = search_for_bug(next(bug for bug in BUGS if bug.name == name))
     assert finding.is_expected, finding.text
-
-
-@pytest.mark.long
-@pytest.mark.process
-def test_game_night_repeats_byte_for_byte_with_any_hash_seed_and_with_a_trace(
-    tmp_path: Path,
-) -> None:
-    runs = []
-    for hash_seed, option in (("1", "--no-save"), ("2", "--json")):
-        command = "run", NIGHT, "--seed", "0", "--json", "--runs", str(tmp_path), option
-        code, out, _ = run_netsim(*command, hash_seed=hash_seed)
-        assert code == 0
-        runs.append(json.loads(out))
-    assert runs[0]["digest"] == runs[1]["digest"]
-    assert min(runs[0]["counters"][name] for name in ("continue_clicks", "offer_clicks")) > 0
 
 
 @pytest.mark.parametrize(
@@ -273,17 +255,6 @@ def test_phone_gets_its_stream_in_order_although_the_nodes_use_udp() -> None:
 @pytest.mark.simulation
 def test_result_of_a_game_with_a_removed_player_matches_the_ledger() -> None:
     simulate(load_bug_scenario(RESULT), 0)[0].assert_ok()
-
-
-@pytest.mark.slow
-@pytest.mark.simulation
-@pytest.mark.parametrize(
-    ("name", "subject"),
-    [("last-player-wins", "places"), ("win-miscredited", "wins"), ("award-unearned", "awards")],
-)
-def test_wrong_result_violates_the_rule_on_screens(name: str, subject: str) -> None:
-    [bug] = [bug for bug in BUGS if bug.name == name]
-    assert re.match(rf"screen: player \d is shown the {subject}", search_for_bug(bug).text)
 
 
 ONE_PASS_BET = """

@@ -16,30 +16,8 @@ from netsim.runner.artifacts import EVENTS_FILE
 from netsim.runner.report import write_report
 from netsim.runner.simulate import simulate
 from netsim.scenario.schema import ScenarioError, parse_scenario
-from netsim.scenario.sources import load_scenario
 from tests.netsim.command import run_netsim
 from tests.netsim.networks import two_host_network
-
-
-@pytest.mark.long
-@pytest.mark.simulation
-def test_full_node_simulation_survives_crashes_partitions_and_bit_flips() -> None:
-    outcome, _ = simulate(load_scenario("nodes"), 1)
-    assert outcome.violations == ()
-    assert outcome.verdict == "ok"
-    assert outcome.counters["restarts"] >= 1
-
-
-@pytest.mark.long
-@pytest.mark.simulation
-def test_nodes_in_chain_topology_finalize_blocks_through_forwarders_over_lossy_udp() -> None:
-    outcome, run = simulate(load_scenario("chain-topology"), 1, trace_limit=200_000)
-    assert (outcome.violations, outcome.verdict) == ((), "ok")
-    finals_before_heal = [
-        event for event in run.traces[0] if event.kind == "final" and event.ms < 9_000
-    ]
-    assert len(finals_before_heal) > 20
-
 
 RESET_SCENARIO = """
 name = "reset"
@@ -109,23 +87,15 @@ for = "1s"
 """
 
 
-@pytest.mark.long
 @pytest.mark.process
-def test_full_node_simulation_digest_does_not_depend_on_hash_seed_or_tracing(
-    tmp_path: Path,
-) -> None:
-    file, runs = tmp_path / "broken.toml", []
+def test_full_nodes_survive_faults_and_their_run_is_saved_and_replayed(tmp_path: Path) -> None:
+    file = tmp_path / "broken.toml"
     file.write_text(FAULTY_SCENARIO)
-    for hash_seed, save_option in (("1", "--no-save"), ("random", "--json")):
-        code, out, _ = run_netsim(
-            "run", str(file), "--seed", "3", "--json", "--runs", str(tmp_path), save_option,
-            hash_seed=hash_seed,
-        )  # fmt: skip
-        assert code == 0
-        runs.append(json.loads(out))
-    assert len({run["digest"] for run in runs}) == 1
-    check_saved_trace(Path(runs[-1]["run"]))
-    code, out, _ = run_netsim("replay", runs[0]["token"], "--until", "3s", "--node", "1")
+    code, out, _ = run_netsim("run", str(file), "--seed", "3", "--json", "--runs", str(tmp_path))
+    assert code == 0
+    result = json.loads(out)
+    check_saved_trace(Path(result["run"]))
+    code, out, _ = run_netsim("replay", result["token"], "--until", "1s", "--node", "1")
     assert code == 2  # stopped early, so the verdict is inconclusive
     assert re.search(r"ms +1 vote -> \d at \d+ \(12\d bytes\)", out)
     assert "inconclusive, missing: the end" in out

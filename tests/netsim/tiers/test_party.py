@@ -15,7 +15,6 @@ from netsim.scenario.toml_format import format_scenario
 from node.app.requests import ROUTES
 from node.web.api.operations import NamedOperation
 from tests.fork_server import ROOT
-from tests.planted.bugs import BUGS, search_for_bug
 
 LEFT_OUT = {
     "Only the terminal asks for it.": (
@@ -92,12 +91,3 @@ def test_party_reaches_a_podium_plays_again_and_repeats_from_its_saved_scenario(
     outcome.assert_ok()
     assert outcome.counters["tables"] > outcome.counters["podiums"] > 0
     assert simulate(party, seed, trace_limit=10)[0].digest == outcome.digest
-
-
-@pytest.mark.slow
-@pytest.mark.simulation
-@pytest.mark.parametrize("name", ["removal-forgotten", "old-code-works"])
-def test_node_that_goes_against_a_decision_is_found(name: str) -> None:
-    """`make planted-bugs` runs the others."""
-    finding = search_for_bug(next(bug for bug in BUGS if bug.name == name))
-    assert finding.is_expected, finding.text

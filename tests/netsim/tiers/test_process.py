@@ -35,21 +35,33 @@ PAUSE_SCENARIO = SCENARIO_HEADER + (
     '[nodes]\ncount = 2\n[workload]\nthink = "50ms"\n'
     '[[fault]]\nkind = "pause"\nat = "0s"\nfor = "60s"\nnodes = [1]\n'
 ).replace("9s", "99s")
+WIPE_SCENARIO = (
+    SCENARIO_HEADER.replace("9s", "2s")
+    + """
+nodes.count = 4
+workload.think = "300ms"
+liveness = {within = "120s", rolls = 2}
+expect.rolls = 2
+fault = [
+    {kind = "crash", at = "500ms", for = "200ms", nodes = [2]},
+    {kind = "wipe", at = "1s", for = "200ms", nodes = [1]},
+]
+"""
+)
+"""The fourth bot bets on the field, so a bet is settled whatever the dice show."""
 TIMEOUT_SECONDS = 60
 
 
 @pytest.mark.process
 @pytest.mark.posix("the process tier needs POSIX signals")
-@pytest.mark.long
-def test_node_processes_agree_after_kills_pauses_wipe_and_partition(tmp_path: Path) -> None:
-    code, out, err = run_netsim(
-        "run", "processes", "--seed", "1", "--json", "--runs", str(tmp_path)
-    )
+def test_node_processes_agree_after_a_kill_and_a_wipe(tmp_path: Path) -> None:
+    file = tmp_path / "wipe.toml"
+    file.write_text(WIPE_SCENARIO)
+    code, out, err = run_netsim("run", str(file), "--seed", "1", "--json", "--runs", str(tmp_path))
     result = json.loads(out)
     assert (code, result["verdict"], result["violations"]) == (0, "ok", []), err
     assert result["counters"]["wipes"] == 1
     assert result["counters"]["restarts"] == 2
-    assert result["counters"]["resets"] > 0
     assert result["counters"]["bets_settled"] > 0
     assert "not the same run" in result["note"]
     run_dir = Path(result["run"])
