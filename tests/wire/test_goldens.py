@@ -514,7 +514,6 @@ CBOR_HEADS = [bytes.fromhex(text) for text in (
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", range(4))
 def test_fuzzed_frames_raise_no_exception_other_than_decode_error(seed: int) -> None:
     rng = random.Random(seed)
     frames = [golden.frame for golden in FRAMES.values() if len(golden.frame) < 2_000]

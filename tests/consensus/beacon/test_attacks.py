@@ -44,7 +44,6 @@ from consensus.vss.dealing import (
     verify_plaintext,
 )
 from consensus.vss.reveal import RevealPayload
-from tests.cases import long_cases
 from tests.consensus.beacon.harness import (
     CHAIN,
     BeaconTable,
@@ -181,11 +180,11 @@ def is_frame(data: bytes) -> bool:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(("n", "trials"), [(4, 20), (7, 5), *long_cases((4, 60), (7, 25))])
+@pytest.mark.parametrize(("n", "trials"), [(4, 20), (7, 5)])
 def test_coalition_of_f_byzantine_validators_cannot_change_the_roll_seed(
-    n: int, trials: int
+    n: int, trials: int, seed: int
 ) -> None:
-    rolls = [run_trial(n, trial) for trial in range(trials)]
+    rolls = [run_trial(n, seed * trials + trial) for trial in range(trials)]
     assert len({(roll.seed, roll.proof) for roll in rolls}) == 1
 
 

@@ -31,7 +31,6 @@ from consensus.protocol.messages import (
 from consensus.protocol.timing import transfer_ms
 from consensus.protocol.validators import ValidatorIndex, parse_bitmap
 from consensus.vss.dealing import BATCH, FIRST_BATCH
-from tests.cases import long_cases
 from tests.consensus.beacon import harness as beacon_network
 from tests.consensus.beacon.harness import (
     CHAIN,
@@ -518,10 +517,9 @@ def test_crash_at_any_step_causes_no_conflicting_secret_sharing_certificates() -
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("lost", [2, *long_cases(1, 3, 99)])
-def test_disk_rollback_at_any_step_creates_no_evidence_of_cheating(lost: int) -> None:
+def test_disk_rollback_at_any_step_creates_no_evidence_of_cheating(seed: int) -> None:
     """The node cannot detect the rollback, because there are no votes for its peers to return."""
-    for crash_at, table in run_each_crash_point(lost):
+    for crash_at, table in run_each_crash_point(lost=(2, 1, 3, 99)[seed % 4]):
         assert [proven_offences(table, node) for node in range(4)] == [[]] * 4, crash_at
 
 

@@ -35,7 +35,6 @@ from consensus.protocol.messages import (
     parse_frame,
     vote_payload,
 )
-from tests.cases import long_cases
 
 BODY = Body(b"cert", (b"skip",), (b"item",), (b"action", b"other"))
 values: st.SearchStrategy[Value] = st.recursive(
@@ -134,7 +133,6 @@ def test_arbitrary_frame_body_is_rejected_or_round_trips_as_its_frame_type(
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("seed", [0, *long_cases(1, 2, 3)])
 def test_random_cbor_heads_are_rejected_or_reencode_to_the_same_bytes(seed: int) -> None:
     rng = random.Random(seed)
     heads = [bytes((major << 5 | low,)) for major in range(8) for low in (*range(4), 23, 24, 25)]

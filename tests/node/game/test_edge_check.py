@@ -80,7 +80,7 @@ def test_exact_edges_of_a_preset_are_in_range_and_the_same_with_other_limits(
 @pytest.mark.slow
 @each_preset
 def test_limits_change_neither_the_bets_that_are_checked_nor_how_they_settle(
-    preset: Preset,
+    preset: Preset, seed: int
 ) -> None:
     def settlements(rules: GameRules) -> list[object]:
         return [
@@ -90,8 +90,8 @@ def test_limits_change_neither_the_bets_that_are_checked_nor_how_they_settle(
         ]
 
     expected = settlements(table_of(preset)[1])
-    for seed in range(10):
-        assert settlements(table_of(preset, sample_limits(preset, seed))[1]) == expected
+    for sample in 2 * seed, 2 * seed + 1:
+        assert settlements(table_of(preset, sample_limits(preset, sample))[1]) == expected
 
 
 @pytest.mark.slow

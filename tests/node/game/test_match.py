@@ -331,7 +331,7 @@ def test_player_below_the_stake_may_rebuy_beyond_the_limit(lost: int, code: int)
     assert game.run_block((0, op.Rebuy()))[0].code == code
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_bank_covers_a_full_table_with_every_bet_at_the_last_maximum() -> None:
     params = replace(MATCH, betting_min_ms=0)
     state = GameState.genesis(params, GUESTS_MAX, stacks=[10_000] * GUESTS_MAX)

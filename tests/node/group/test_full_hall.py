@@ -31,7 +31,7 @@ from node.storage.table_file import load_table
 from tests.node.group import groups
 from tests.node.group.groups import PARAMS, Player, end_game, party, start, table_of, together
 
-pytestmark = pytest.mark.long
+pytestmark = pytest.mark.slow
 
 HALL = NewTable(name="Fair", params=encode_params(replace(PARAMS, hall=1, bank=BANK_MIN)))
 BETS = Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 10), PlaceBet(0, CrapsBet.FIELD, 0, 25), Ready(0)

@@ -29,7 +29,6 @@ from node.storage.keystore import Keys
 from node.storage.table_file import load_table, member_of, sign_join
 from node.terminal.script import run_line
 from node.terminal.table_text import member_notices
-from tests.cases import long_cases
 from tests.node.group.groups import PARAMS, Player, code_of, end_game, party, start, together
 
 pytestmark = pytest.mark.slow
@@ -151,8 +150,9 @@ async def test_headless_host_can_raise_the_limit_of_an_address(tmp_path: Path) -
         assert [player.name for player in (await ann.lobby()).players] == ["Ann"]
 
 
-@pytest.mark.parametrize("size", [100, *long_cases(900)])
-async def test_one_click_removes_a_flood_that_is_still_arriving(tmp_path: Path, size: int) -> None:
+@pytest.mark.slow
+async def test_one_click_removes_a_flood_that_is_still_arriving(tmp_path: Path) -> None:
+    size = 900
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
         await ann.host(HALL)

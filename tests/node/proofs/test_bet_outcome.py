@@ -26,7 +26,6 @@ from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.replay import RefutedError, ReplayedBlock
 from node.proofs.verifier import check_bundle
 from node.replica.mempool import ActionBody, AnyOperation
-from tests.cases import long_cases
 from tests.node.signed_table import SignedTable
 
 pytestmark = pytest.mark.simulation
@@ -187,9 +186,8 @@ def test_bet_counts_as_taken_down_if_its_session_ends_in_the_same_block() -> Non
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("step", [7, *long_cases(1)])
-def test_exactly_one_final_outcome_of_each_bet_is_provable(history: BetHistory, step: int) -> None:
-    for bet_id in list(history.placed)[::step]:
+def test_exactly_one_final_outcome_of_each_bet_is_provable(history: BetHistory, seed: int) -> None:
+    for bet_id in list(history.placed)[seed % 7 :: 7]:
         expected = {history.ends[bet_id]} if bet_id in history.ends else set()
         assert set(provable_ends(history, bet_id)) == expected, (bet_id, history.placed[bet_id])
 
@@ -230,9 +228,14 @@ def test_fixture_table_contains_every_kind_of_bet_outcome(history: BetHistory) -
 
 
 @pytest.mark.slow
-def test_proof_bundle_reports_the_expected_outcome_of_each_bet(history: BetHistory) -> None:
-    bet_ids = list(history.placed)
-    for bet_id in bet_ids[::11]:
+def test_proof_bundle_reports_the_expected_outcome_of_each_kind_of_bet(history: BetHistory) -> None:
+    """Each proof replays the chain up to its bet, so this takes the first bet of each kind."""
+    firsts: dict[object, BetId] = {}
+    for bet_id, (_, placed) in history.placed.items():
+        end = history.ends.get(bet_id)
+        kind = end and (placed.kind, end.is_taken_down, end.chips > 0, bet_id.part is None)
+        firsts.setdefault(kind, bet_id)
+    for bet_id in firsts.values():
         if bet_id not in history.ends:
             with pytest.raises(OperatorError, match="is still on the layout"):
                 history.table.prove(bet_id)

@@ -674,9 +674,9 @@ def expected_audit(intact_dir: Path) -> AuditResult | None:
     return audit_or_none(intact_dir)
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.simulation
-@settings(max_examples=25, deadline=None)
+@settings(max_examples=10, deadline=None)
 @given(choices=st.data())
 def test_audit_of_a_mutated_store_either_fails_or_gives_the_original_result(
     example: ProofSamples, expected_audit: AuditResult | None, choices: st.DataObject

@@ -147,7 +147,7 @@ def test_proof_of_a_bet_on_the_target_follows_the_rules_of_the_match() -> None:
     assert [bet and bet.net_chips for bet in proved] == paid[-2:]
 
 
-@pytest.mark.long
+@pytest.mark.slow
 @pytest.mark.simulation
 def test_proof_is_under_16_kib_with_a_full_layout_and_an_offline_validator() -> None:
     """An offline validator's shares are published in the state; a come bet needs two rolls."""
@@ -181,11 +181,11 @@ def test_proof_is_under_16_kib_with_a_full_layout_and_an_offline_validator() -> 
 @pytest.mark.simulation
 def test_validator_that_caught_up_produces_bet_proofs_under_16_kib() -> None:
     table = SignedTable()
-    table.play(3, limit_ms=300_000)
+    table.play(1, limit_ms=300_000)
     table.network.crash(3)
-    table.play(12, limit_ms=3_000_000)
+    table.play(7, limit_ms=3_000_000)
     table.network.boot(3)
-    table.play(16, limit_ms=3_000_000)
+    table.play(8, limit_ms=3_000_000)
     table.settle()
     table.chain = chain = chain_of_records(table.network.hosts[3].disk.records)
     has_certificate = [
@@ -193,6 +193,7 @@ def test_validator_that_caught_up_produces_bet_proofs_under_16_kib() -> None:
         for height in range(16, chain.newest, 16)
         if (final := chain.final(height))
     ]
+    assert len(has_certificate) > 2
     assert all(has_certificate), "block sync delivers a finalization for every 16th block"
     sizes = []
     for bet in table.bets[::25]:

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+import trio
 from msgspec.structs import replace
 
 from consensus.encoding import encode
@@ -54,8 +55,8 @@ def test_phone_gets_the_leaders_and_its_own_row_and_chart(tmp_path: Path) -> Non
     )
 
 
-@pytest.mark.long
-async def test_peer_verifies_and_stores_a_full_table_that_stalled_in_a_roll(tmp_path: Path) -> None:
+@pytest.mark.slow
+def test_peer_verifies_and_stores_a_full_table_that_stalled_in_a_roll(tmp_path: Path) -> None:
     table = ResultTable(2, params=replace(PARAMS, bank=BANK_MIN))
     table.stall()
     state = table.proved(0).state
@@ -81,7 +82,7 @@ async def test_peer_verifies_and_stores_a_full_table_that_stalled_in_a_roll(tmp_
     assert len(result.evidence) < EVIDENCE_BYTES_MAX // 4, "no room for more bets and rolls"
     summary, load = result.summary, table.network.hosts[0].disk.load
     exchange = ResultExchange(ResultStore(tmp_path, b""), summary.group, b"", lambda _: load())
-    await exchange.accept(key_of("peer"), summary.chain_id, encode(result))
+    trio.run(exchange.accept, key_of("peer"), summary.chain_id, encode(result))
     stored = ResultStore(tmp_path, b"").verified(summary.chain_id)
     assert stored
     assert (stored.summary, len(summary.players)) == (summary, PLAYERS_MAX)

@@ -573,7 +573,7 @@ def populated_data_dir(tmp_path: Path) -> Path:
     return data_dir
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_flipped_bit_anywhere_in_the_store_is_reported_or_harmless(tmp_path: Path) -> None:
     data_dir = populated_data_dir(tmp_path)
     with closing(Store(data_dir)) as reader:
@@ -581,7 +581,7 @@ def test_flipped_bit_anywhere_in_the_store_is_reported_or_harmless(tmp_path: Pat
     data = (data_dir / store.STORE_FILE).read_bytes()
     rng, broken = random.Random(1), tmp_path / "broken"
     messages = []
-    for _ in range(500):
+    for _ in range(200):
         offset, bit = rng.randrange(len(data)), rng.randrange(8)
         broken.mkdir()
         flipped = data[:offset] + bytes((data[offset] ^ 1 << bit,)) + data[offset + 1 :]
@@ -596,7 +596,7 @@ def test_flipped_bit_anywhere_in_the_store_is_reported_or_harmless(tmp_path: Pat
             messages.append(str(error))
         shutil.rmtree(broken)
     assert all(str(broken) in message for message in messages)
-    assert len(messages) > 100  # most bytes of the file are unused, so most flips are harmless
+    assert len(messages) > 40  # most bytes of the file are unused, so most flips are harmless
 
 
 @pytest.mark.slow

@@ -352,7 +352,7 @@ class UnfoldedRules(CrapsRules):
         )
 
 
-@pytest.mark.long
+@pytest.mark.slow
 def test_merging_symmetric_game_states_does_not_change_the_computed_odds() -> None:
     other_kinds = tuple(
         k for k in KIND_NAMES if k not in {CrapsBet.FIRE, CrapsBet.ALL, CrapsBet.REPLAY}

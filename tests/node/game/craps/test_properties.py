@@ -1,6 +1,7 @@
 """Property-based tests of the craps rules: chip conservation, exposure, board projection."""
 
 from itertools import pairwise
+from random import Random
 
 import pytest
 from hypothesis import given, settings, strategies as st
@@ -38,34 +39,31 @@ BOARD_MAX = (12, 1, 10, *[3] * 6, 30, 63, 2, 3, 4, 5, 6, 6, 5, 4, 3, 2)
 def hands(draw: st.DrawFn) -> tuple[CrapsRules, Board, dict[BetKey, Bet]]:
     """Draw a set of rules, a reachable board, and the bets that are up on that board."""
     rules = draw(st.sampled_from(RULE_VARIANTS))
+    # Hypothesis would take longer to draw each choice than the tests take to check the hand.
+    rng = Random(draw(st.integers(0, 2**32)))
     board, bets = rules.opening_board(), dict[BetKey, Bet]()
     for _ in range(draw(st.integers(0, 12))):
-        bets = draw(with_more_bets(rules, board, bets))
-        outcome = draw(outcomes)
+        add_bets(rng, rules, board, bets)
+        outcome = rng.choice(OUTCOMES)
         for row in rules.settle(board, bets, outcome):
             apply(bets, row)
         board, _ = rules.advance(board, outcome)
-    return rules, board, draw(with_more_bets(rules, board, bets))
+    add_bets(rng, rules, board, bets)
+    return rules, board, bets
 
 
-@st.composite
-def with_more_bets(
-    draw: st.DrawFn, rules: CrapsRules, board: Board, bets: dict[BetKey, Bet]
-) -> dict[BetKey, Bet]:
-    """Draw a copy of `bets` with some bets added and some called on or off."""
-    bets = dict(bets)
-    for key in draw(st.lists(st.sampled_from(KEYS), max_size=8)):
-        amount = draw(st.sampled_from((1, 2, 5, 6, 10, 12, 20, 22, 30, 40, 60, 100)))
+def add_bets(rng: Random, rules: CrapsRules, board: Board, bets: dict[BetKey, Bet]) -> None:
+    """Add some bets to `bets`, and call some on or off."""
+    for key in rng.choices(KEYS, k=rng.randint(0, 8)):
+        amount = rng.choice((1, 2, 5, 6, 10, 12, 20, 22, 30, 40, 60, 100))
         if rules.check_bet(board, bets, key, amount) is None:
             bet = bets.get(key, Bet(0, 1))
             stake = bet.stake + amount
             bets[key] = Bet(stake, 1, bet.working, rules.vig(key, stake))
-    for key in list(bets):
-        working = draw(st.sampled_from((0, 0, 1, 2)))
+    for key, bet in bets.items():
+        working = rng.choice((0, 0, 1, 2))
         if rules.check_working(board, bets, key, working) is None:
-            bet = bets[key]
             bets[key] = Bet(bet.stake, bet.id, working, bet.vig)
-    return bets
 
 
 def apply(bets: dict[BetKey, Bet], row: Settlement) -> None:
