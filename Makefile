@@ -164,12 +164,16 @@ planted-bugs: $(VENV)/.test
 lids: $(VENV)/.dev
 	$(STRESS) lids
 
-# All Twins scenarios (one validator runs as two nodes) for four validators and three views.
+# All Twins scenarios (one validator runs as two nodes) for four validators and three views,
+# and samples of those for five and seven.
 twins: $(VENV)/.dev
 	$(STRESS) twins
+	$(STRESS) twins --validators 5 --sample 30
+	$(STRESS) twins --validators 7 --sample 15
 
 # 15 minutes of node processes under injected faults, then the flood tests.
 soak: $(VENV)/.dev
+	$(BIN)/netsim run processes --seed $(NEW_SEED)
 	$(BIN)/netsim run soak --seed $(NEW_SEED)
 	@$(MAKE) --no-print-directory floods
 

@@ -5,19 +5,25 @@ from pathlib import Path
 import pytest
 import trio
 
-from node.control.control_socket import open_control
-from node.control.requests import GetStatus
 from node.game.params import GameParams, encode_params
+from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir, write_config
 from tests.harness.ports import free_ports
 from tests.node.node_processes import NodeProcesses, linked, nodes
-from tests.node.nodes import run_node
+from tests.node.nodes import run_node, until
 from tests.node.tables import HOST, make_table
 from transport.base import Address
 
 __all__ = ["nodes"]
 
 TIMEOUT_SECONDS = 60
+
+
+def has_found(runtime: ProtocolRuntime, other: ProtocolRuntime) -> bool:
+    """Return True if `runtime` has a link to `other`, and knows where that listens now."""
+    (peer,) = runtime.mesh.other_peers
+    addresses = runtime.book.addresses_of(peer.identity)
+    return peer.channel is not None and str(other.bound_addresses[0]) in addresses
 
 
 @pytest.mark.slow
@@ -33,15 +39,12 @@ async def test_two_members_that_change_address_in_turn_reconnect_using_announcem
         """Run both nodes until they are connected. Port 0 selects the last announced port."""
         with trio.fail_after(TIMEOUT_SECONDS):
             async with trio.open_nursery() as nursery:
+                runtimes = []
                 for data_dir, key, port in zip(data_dirs, keys, ports, strict=True):
                     config = Config(nickname="player", listen=Address(HOST, port))
-                    await nursery.start(run_node, data_dir, table, key, config)
-                for data_dir in data_dirs:
-                    async with await open_control(data_dir.root) as client:
-                        while not all(  # noqa: ASYNC110  (no event to wait for)
-                            peer["up"] for peer in (await client.call(GetStatus()))["peers"]
-                        ):
-                            await trio.sleep(0.05)
+                    node = await nursery.start(run_node, data_dir, table, key, config)
+                    runtimes.append((await node.at_table()).runtime)
+                await until(lambda: has_found(*runtimes) and has_found(*reversed(runtimes)))
                 nursery.cancel_scope.cancel()
 
     await run_until_connected(first, 0)

@@ -1,7 +1,6 @@
 """A guest's seat must survive the loss of the serving node and a change of browser."""
 
 import re
-import socket
 from collections.abc import Callable
 from pathlib import Path
 
@@ -16,6 +15,7 @@ from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.web.guests.server import PORTS
 from tests.english import english
+from tests.harness.ports import occupy
 from tests.node.processes import binary_output, run_checked, wait_until
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, fetch, start_together
@@ -33,6 +33,7 @@ from tests.node.web.interception import Interceptor, Sent
 from tests.node.web.live_client import call_once
 from tests.node.web.phones import ask_for_seat, ask_to_restore, sit_down, wait_for_fallbacks
 from tests.node.web.playing import TOO_MUCH, assert_results, bet_on_field, place_first_bet, tap
+from transport.base import Address
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
@@ -56,7 +57,7 @@ async def test_guest_server_saves_the_port_that_it_chooses(tmp_path: Path) -> No
 async def test_guest_server_moves_from_a_busy_port_and_says_so(tmp_path: Path) -> None:
     async with hosting_table(tmp_path) as host:
         old = load_app_settings(host.node.data_dir).guest_port
-        with socket.create_server(("", old)):
+        async with await occupy(Address("0.0.0.0", old)):
             await host.server.open()
         port = load_app_settings(host.node.data_dir).guest_port
         assert port != old
