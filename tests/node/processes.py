@@ -20,6 +20,7 @@ from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.system import IS_WINDOWS
 from node.views.table import TableView
+from tests import fork_server
 from tests.fork_server import QuickPopen, run_module
 
 
@@ -48,7 +49,11 @@ class Process(QuickPopen):
 
 
 ROOT = Path(__file__).parent.parent.parent
-TIMEOUT_SECONDS = 120
+TIMEOUT_SECONDS = fork_server.TIMEOUT_SECONDS
+UNTIMED_OPTIONS = (
+    "--rule", "betting_min_ms=0", "--rule", "betting_max_ms=3600000", "--rule", "absent_ms=3600000",
+)  # fmt: skip
+"""With these options of `host`, no timer rolls the dice or takes a seat away."""
 
 
 def command(*args: object) -> list[str]:

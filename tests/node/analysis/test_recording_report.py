@@ -63,7 +63,6 @@ def test_report_of_recordings_agrees_with_the_trace_of_the_simulator(tmp_path: P
     assert "There is no recording of player 3." in report.notes[-1]
 
 
-@pytest.mark.long
 def test_report_lists_the_incidents_of_the_summary_and_replaces_no_file(
     browser: Browser, faulty_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:

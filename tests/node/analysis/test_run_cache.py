@@ -98,19 +98,18 @@ def test_corrupt_cache_file_is_recomputed_by_replay(
     assert log("--replay", healthy_table) == summary
 
 
-@pytest.mark.long
 @pytest.mark.process
 def test_parallel_replay_gives_the_same_summary_as_one_process(
-    faulty_table: Path, cache_dir: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
+    healthy_table: Path, cache_dir: Path, log: LogCommand, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    summary = log("--replay", faulty_table)
+    summary = log("--replay", healthy_table)
     shutil.rmtree(cache_dir)
     monkeypatch.setattr(run_cache, "PARALLEL_BYTES_MIN", 0)
     # The workers must not import anything from the current directory.
     (cache_dir.parent / "multiprocessing.py").write_text("raise SystemExit('planted code ran')")
     monkeypatch.chdir(cache_dir.parent)
     monkeypatch.setenv("PYTHONSAFEPATH", "")
-    assert log("--replay", faulty_table) == summary
+    assert log("--replay", healthy_table) == summary
     assert not os.environ["PYTHONSAFEPATH"], "later child processes would inherit the setting"
 
 

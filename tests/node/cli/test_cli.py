@@ -11,6 +11,7 @@ from pathlib import Path
 import click
 import pytest
 
+from node.cli.main import run_command
 from node.errors import OperatorError
 from node.network.interfaces import announced_addresses, reserve_port
 from node.storage.config import (
@@ -20,13 +21,13 @@ from node.storage.config import (
 )
 from node.storage.keystore import load_keys
 from node.system import is_private
+from tests.node.cli.conftest import UsageErrorRunner
 from tests.node.processes import (
     ROOT,
     TIMEOUT_SECONDS,
     is_node_running,
     read_files,
     run,
-    usage_error,
     wait_until,
 )
 from transport.base import Address
@@ -57,11 +58,10 @@ def test_broken_stdout_pipe_exits_with_141_and_no_error_output(args: tuple[str, 
 @pytest.fixture
 def anna(tmp_path: Path) -> Path:
     data_dir = tmp_path / "anna"
-    assert run("init", "--data", data_dir, "--nickname", "anna").returncode == 0
+    assert run_command(["init", "--data", str(data_dir), "--nickname", "anna"]) == 0
     return data_dir
 
 
-@pytest.mark.process
 def test_init_creates_an_owner_only_key_file_and_a_default_config(anna: Path) -> None:
     data_dir = DataDir(anna)
     assert is_private(data_dir.identity)
@@ -78,10 +78,13 @@ def test_init_takes_the_data_dir_from_bitcraps_home(tmp_path: Path) -> None:
     )
 
 
-@pytest.mark.process
-def test_second_init_is_refused_and_changes_nothing(anna: Path) -> None:
+def test_second_init_is_refused_and_changes_nothing(
+    anna: Path, usage_error_of: UsageErrorRunner
+) -> None:
     before = read_files(anna)
-    assert "will not be overwritten" in usage_error("init", "--data", anna, "--nickname", "other")
+    assert "will not be overwritten" in usage_error_of(
+        "init", "--data", anna, "--nickname", "other"
+    )
     assert read_files(anna) == before
 
 
@@ -177,7 +180,6 @@ def test_every_command_that_uses_a_data_dir_has_an_option_for_it() -> None:
         assert "data_dir" in [parameter.name for parameter in command.params], name
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
@@ -193,18 +195,24 @@ def test_every_command_that_uses_a_data_dir_has_an_option_for_it() -> None:
     ],
 )
 def test_invalid_arguments_give_a_one_line_error_and_write_nothing(
-    tmp_path: Path, arguments: list[str], message: str
+    tmp_path: Path,
+    usage_error_of: UsageErrorRunner,
+    monkeypatch: pytest.MonkeyPatch,
+    arguments: list[str],
+    message: str,
 ) -> None:
     data_dir = tmp_path / "new"
-    assert message in usage_error(*arguments, BITCRAPS_HOME=data_dir)
+    monkeypatch.setenv("BITCRAPS_HOME", str(data_dir))
+    assert message in usage_error_of(*arguments)
     assert not data_dir.exists()
 
 
-@pytest.mark.process
-def test_regular_file_is_refused_as_data_dir(tmp_path: Path) -> None:
+def test_regular_file_is_refused_as_data_dir(
+    tmp_path: Path, usage_error_of: UsageErrorRunner
+) -> None:
     path = tmp_path / "file"
     path.write_text("")
-    assert "is not a directory" in usage_error("init", "--data", path, "--nickname", "ben")
+    assert "is not a directory" in usage_error_of("init", "--data", path, "--nickname", "ben")
 
 
 @pytest.mark.parametrize(

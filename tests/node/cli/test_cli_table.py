@@ -9,9 +9,7 @@ import socket
 import subprocess
 import sys
 import time
-from collections.abc import Callable
 from pathlib import Path
-from typing import TypeAlias
 
 import pytest
 import trio
@@ -19,6 +17,7 @@ import trio
 from node.cli.main import run_command
 from node.game.params import decode_params
 from node.game.registry import CHECKING_EDGES
+from node.group import seating
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
 from node.replica.genesis import RULES_VERSION
 from node.storage.config import DataDir
@@ -26,8 +25,12 @@ from node.storage.files import write_file
 from node.storage.keystore import Keys
 from node.storage.table_file import load_table
 from node.storage.wal import WAL_BYTES
+from tests.harness.ports import free_address
+from tests.node.cli.conftest import UsageErrorRunner
+from tests.node.node_processes import roll_if_dealt
 from tests.node.processes import (
     TIMEOUT_SECONDS,
+    UNTIMED_OPTIONS,
     Process,
     command,
     is_node_running,
@@ -41,29 +44,12 @@ from tests.node.processes import (
     wait_until,
 )
 
-UsageErrorRunner: TypeAlias = Callable[..., str]
-
 HOST_ALONE = ["host", "--name", "x", "--seats", "1"]
 """Valid arguments for hosting a one-player table."""
 FILE_BYTES_MAX = WAL_BYTES
 """File size limit that the store reaches during play. Startup preallocates a file of this size."""
 KEY = Keys(b"k" * 32).identity.public_key
 """A valid public key, for invites to a host that does not exist."""
-
-
-@pytest.fixture
-def usage_error_of(capsys: pytest.CaptureFixture[str]) -> UsageErrorRunner:
-    """Return a function that runs a command in-process and returns its one-line usage error."""
-
-    def run(*args: object) -> str:
-        capsys.readouterr()
-        assert run_command([str(word) for word in args]) == 2
-        output, errors = capsys.readouterr()
-        assert output == ""
-        (line,) = errors.splitlines()
-        return line.removeprefix("bitcraps: ")
-
-    return run
 
 
 @pytest.fixture
@@ -95,19 +81,12 @@ def stop(process: Process) -> int:
 
 @pytest.mark.process
 def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
-    data_dirs: list[Path], processes: list[Process]
+    data_dirs: list[Path], processes: list[Process], usage_error_of: UsageErrorRunner
 ) -> None:
     anna, ben = data_dirs
-    options = (
-        "--bank",
-        5000,
-        "--rule",
-        "field=5-50",
-        "--rule",
-        "odds=2.5x",
-        "--rule",
-        "closed=replay",
-    )
+    rules = "--rule", "field=5-50", "--rule", "odds=2.5x", "--rule", "closed=replay,all,fire"
+    # Each node checks the house edges under this rule. The closed bets would take most of the time.
+    options = "--bank", 5000, *rules, "--rule", "bar=2", *UNTIMED_OPTIONS
     host, joiner, invite = start_two_player_table(data_dirs, processes, *options)
     assert load_table(DataDir(anna).require_current().table) == load_table(
         DataDir(ben).require_current().table
@@ -115,7 +94,11 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
     params = decode_params(load_table(DataDir(anna).require_current().table).descriptor.params)
     assert params.bank == 5000
     status, _ = run_checked("status", "--data", ben)
-    assert "rules   craps, bank 5,000, buy-in 1,000, odds=2.5x, closed=replay, field=5-50" in status
+    assert re.search(
+        r"rules   craps, bank 5,000, buy-in 1,000, .*odds=2.5x, closed=.*, field=5-50", status
+    )
+    (line,) = run_checked("run", "--data", anna, code=1)[1].splitlines()
+    assert "another node" in line.lower()
 
     output, _ = run_checked(
         "play", "--data", anna, stdin_text="sit\npass 10\nfield 51\nready\n\n", code=1
@@ -127,7 +110,15 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
     balances = json.loads(run_checked("status", "--data", ben, "--json")[0])["chips"]
     assert balances == {"anna": 1_000, "ben": 1_000}
 
-    assert stop(host) == stop(joiner) == 0
+    for process in host, joiner:
+        process.terminate()
+        assert str(CHECKING_EDGES) in messages(process.communicate(timeout=TIMEOUT_SECONDS)[1])
+        assert process.returncode == 0
+    before = DataDir(anna).tables()
+    assert "'friday' has different rules" in usage_error_of(
+        "host", "--data", anna, "--name", "friday", "--seats", 2, "--bank", 7
+    )
+    assert DataDir(anna).tables() == before
     assert re.search(
         r"chips .*anna 1,000.*; open bets included", run_checked("status", "--data", ben)[0]
     )
@@ -137,8 +128,9 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
     ]
     processes += restarted
     wait_until(lambda: is_node_running(anna) and is_node_running(ben))
-    output, _ = run_checked("play", "--data", anna, stdin_text="roll\ndance 5\n", code=1)
+    output, _ = run_checked("play", "--data", anna, stdin_text="dance 5\n", code=1)
     assert "'dance' is not a bet; `help bets` lists them" in output
+    wait_until(lambda: roll_if_dealt(DataDir(anna)))
     wait_until(lambda: json.loads(run_checked("status", "--data", ben, "--json")[0])["rolls"] == 1)
     status_json = json.loads(run_checked("status", "--data", ben, "--json")[0])
     assert status_json["me"] == "ben"
@@ -148,30 +140,6 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
         for data_dir in data_dirs
     )
     assert annas_roll == bens_roll
-
-
-@pytest.mark.process
-def test_rejoining_an_unfinished_game_with_other_rules_is_refused(
-    data_dirs: list[Path], processes: list[Process], usage_error_of: UsageErrorRunner
-) -> None:
-    host, joiner, _ = start_two_player_table(data_dirs, processes)
-    stop(host)
-    stop(joiner)
-    before = DataDir(data_dirs[0]).tables()
-    assert "'friday' has different rules" in usage_error_of(
-        "host", "--data", data_dirs[0], "--name", "friday", "--seats", 2, "--bank", 7
-    )
-    assert DataDir(data_dirs[0]).tables() == before
-
-
-@pytest.mark.process
-def test_run_is_refused_while_another_node_uses_the_data_dir(
-    data_dirs: list[Path], processes: list[Process]
-) -> None:
-    start_two_player_table(data_dirs, processes)
-    _, errors = run_checked("run", "--data", data_dirs[0], code=1)
-    (line,) = errors.splitlines()
-    assert "another node" in line.lower()
 
 
 @pytest.mark.process
@@ -297,30 +265,34 @@ def test_players_found_a_table_at_their_terminals_and_one_is_left_out_admitted_a
     assert "waiting to vote" not in ben.read_until("ben is the house")
 
 
-@pytest.mark.slow
 @pytest.mark.process
-def test_join_prompts_for_the_invite_at_a_terminal(data_dirs: list[Path]) -> None:
-    terminal = PseudoTerminal("join", "--data", data_dirs[1])
-    terminal.read_until("Invite: ")
-    terminal.type("hello")
-    terminal.read_until("'hello' is not an invite")
-    invite = format_invite(Invite(bytes(16), KEY, bytes(16), ("127.0.0.1:9",)))
-    other = format_invite(Invite(bytes(16), KEY, bytes(15) + b"1", ("127.0.0.1:9",)))
-    terminal.type(f"{invite} {other}")
-    terminal.read_until("2 different invites")
-    terminal.type(invite)  # the two earlier invites have been discarded
-    terminal.read_until("is not responding")
-    terminal.close()
-    new = DataDir(data_dirs[1].with_name("new"))
-    terminal = PseudoTerminal("join", "--data", new.root, "--listen", "127.0.0.1:0")
-    terminal.read_until("Your name at the table")
-    terminal.type("carla")
-    terminal.read_until("Invite: ")
-    terminal.type(f"> Join: {invite[:60]}\n> {invite[60:]}.")
-    terminal.read_until("cut off")
-    terminal.read_until('Created player "carla"')
-    terminal.read_until("is not responding")
-    terminal.close()
+@pytest.mark.parametrize("is_new", [False, True])
+def test_join_prompts_for_the_invite_at_a_terminal(
+    data_dirs: list[Path], request: pytest.FixtureRequest, *, is_new: bool
+) -> None:
+    data_dir = data_dirs[1].with_name("new") if is_new else data_dirs[1]
+    terminal = PseudoTerminal("join", "--data", data_dir, "--listen", "127.0.0.1:0")
+    request.addfinalizer(terminal.kill)
+    with socket.create_server(address := free_address()) as host:
+        invite, other = (
+            format_invite(Invite(bytes(16), KEY, bytes([n] * 16), (str(address),))) for n in (0, 1)
+        )
+        if is_new:
+            terminal.read_until("Your name at the table")
+            terminal.type("carla")
+            terminal.read_until("Invite: ")
+            terminal.type(f"> Join: {invite[:60]}\n> {invite[60:]}.")
+            terminal.read_until("cut off")
+            terminal.read_until('Created player "carla"')
+        else:
+            terminal.read_until("Invite: ")
+            terminal.type("hello")
+            terminal.read_until("'hello' is not an invite")
+            terminal.type(f"{invite} {other}")
+            terminal.read_until("2 different invites")
+            terminal.type(invite)  # The two earlier invites have been discarded.
+        host.settimeout(TIMEOUT_SECONDS)
+        host.accept()[0].close()
 
 
 @pytest.mark.slow
@@ -423,12 +395,15 @@ def test_invalid_command_creates_no_data_dir(
     assert not data_dir.exists()
 
 
-@pytest.mark.process
-def test_join_with_unreachable_host_exits_with_1_and_saves_no_table(data_dirs: list[Path]) -> None:
+@pytest.mark.slow
+def test_join_with_unreachable_host_exits_with_1_and_saves_no_table(
+    data_dirs: list[Path], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(seating, "ANSWER_SECONDS", 0)
     invite = format_invite(Invite(bytes(16), KEY, bytes(16), ("127.0.0.1:9",)))
-    _, errors = run_checked("join", invite, "--data", data_dirs[1], code=1)
-    assert errors.startswith("bitcraps: the host is not responding")
-    assert len(errors.splitlines()) == 1
+    assert run_command(["join", invite, "--data", str(data_dirs[1])]) == 1
+    (line,) = messages(capsys.readouterr().err).splitlines()
+    assert line.startswith("bitcraps: the host is not responding")
     assert DataDir(data_dirs[1]).current() is None
 
 
@@ -541,7 +516,9 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
 
 @pytest.mark.process
 def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) -> None:
-    terminal = PseudoTerminal("host", "--data", data_dirs[0], "--name", "solo", "--seats", 1)
+    terminal = PseudoTerminal(
+        "host", "--data", data_dirs[0], "--name", "solo", "--seats", 1, *UNTIMED_OPTIONS
+    )
     assert INVITE_PREFIX not in terminal.read_until(r"Yours is the only computer")
     terminal.type("sit")
     terminal.read_until(r"you take a seat")

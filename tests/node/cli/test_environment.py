@@ -8,6 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.analysis.run_cache import RecordedRun, map_runs_cached
+from tests.node.processes import TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.posix("user entries, and the removal of the current directory")
 
@@ -43,7 +44,8 @@ def test_command_prints_one_line(
     result = subprocess.run(
         [sys.executable, "-P", "-c", script, *command.split()],
         env={name: value for name, value in os.environ.items() if name not in HOME_VARIABLES},
-        cwd=tmp_path, input="", capture_output=True, text=True, check=False, timeout=60,
+        cwd=tmp_path, input="", capture_output=True, text=True, check=False,
+        timeout=TIMEOUT_SECONDS,
     )  # fmt: skip
     output = result.stdout + result.stderr
     assert (result.returncode, output.count("\n")) == (code, 1), output

@@ -16,7 +16,6 @@ from node.cli.main import run_command
 from node.cli.options import command_text
 from node.errors import OperatorError
 from node.game.params import GameParams, decode_params, encode_params
-from node.game.registry import CHECKING_EDGES
 from node.group.lobby import Screen, Situation, stack_notes
 from node.group.presence import Computer, Terms
 from node.group.roster import Roster
@@ -42,6 +41,7 @@ from tests.english import english
 from tests.node.checkpoints import continuation
 from tests.node.processes import (
     TIMEOUT_SECONDS,
+    UNTIMED_OPTIONS,
     Process,
     is_node_running,
     messages,
@@ -322,7 +322,6 @@ def test_name_selects_only_a_hosted_group_and_an_id_selects_any(
     assert "'xyz' names 0 of your groups" in host("--group", "xyz")[1]
 
 
-@pytest.mark.long
 @pytest.mark.process
 def test_new_players_start_a_game_and_later_its_next_game(
     tmp_path: Path, processes: list[Process]
@@ -345,15 +344,13 @@ def test_new_players_start_a_game_and_later_its_next_game(
         wait_until(lambda: is_node_running(anna.root) and is_node_running(ben.root))
         return host, joiner, invite
 
-    # Each node checks the house edges of changed rules, and these bets take most of that time.
-    rules = ("--rule", "bar=2", "--rule", "closed=replay,all,fire")
-    host, joiner, first_invite = play("--nickname", "anna", *rules)
+    host, joiner, first_invite = play("--nickname", "anna", *UNTIMED_OPTIONS)
     first = current_table(anna)
     assert (first.descriptor.name, read_config(ben).nickname) == ("anna's table", "ben")
     output, _ = run_checked("play", "--data", ben.root, stdin_text="sit\npass 70\nquit\n")
     assert f"`bitcraps play --data {ben.root}`" in output
-    assert str(CHECKING_EDGES) in stop(host)
-    assert str(CHECKING_EDGES) in stop(joiner)
+    stop(host)
+    stop(joiner)
 
     host, _ = open_lobby("--new-game")
     host.kill()

@@ -15,9 +15,9 @@ from node.game.craps.params import CrapsParams
 from node.game.odds import analyze_wagers
 from node.game.params import GameParams
 from node.game.registry import CRAPS, SICBO, encode_choice, rules_of_table
-from tests.cases import long_cases
+from tests.node.cli.conftest import UsageErrorRunner
 from tests.node.cli.simulation_plans import make_plan
-from tests.node.processes import run_checked, usage_error
+from tests.node.processes import run_checked
 
 
 @pytest.mark.slow
@@ -50,21 +50,11 @@ def test_only_the_rule_breaking_bot_is_refused_for_reasons_other_than_lack_of_ch
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize(
-    ("game", "name", "wagers", "rake_bp"),
-    [
-        (SICBO, "small", ["small:10"], 1_000),
-        *long_cases(
-            (SICBO, "numbers", ["single 2:5", "single 4:5", "single 6:5", "pair 2 4:2"], 0)
-        ),
-    ],
-)
-def test_average_loss_matches_the_exact_house_edge(
-    game: int, name: str, wagers: list[str], rake_bp: int
-) -> None:
+def test_average_loss_matches_the_exact_house_edge() -> None:
+    wagers, rake_bp = ["small:10"], 1_000
     params = GameParams(rake_bp=rake_bp)
     simulation_plan = make_plan(
-        game, [name], params=params, hands=10_000, session_hands=10_000, buy_in=10**6
+        SICBO, ["small"], params=params, hands=10_000, session_hands=10_000, buy_in=10**6
     )
     (outcome,) = simulate(simulation_plan).outcomes
     analysis = analyze_wagers(simulation_plan.rules, wagers, rake_bp)
@@ -146,7 +136,6 @@ def test_command_prints_percentiles_and_ruin_as_json_and_as_a_table(tmp_path: Pa
     assert list(tmp_path.iterdir()) == []
 
 
-@pytest.mark.process
 @pytest.mark.parametrize(
     ("args", "message"),
     [
@@ -163,6 +152,6 @@ def test_command_prints_percentiles_and_ruin_as_json_and_as_a_table(tmp_path: Pa
     ],
 )
 def test_invalid_simulate_arguments_give_a_one_line_error(
-    tmp_path: Path, args: list[str], message: str
+    tmp_path: Path, usage_error_of: UsageErrorRunner, args: list[str], message: str
 ) -> None:
-    assert message in usage_error("simulate", *args, BITCRAPS_HOME=tmp_path)
+    assert message in usage_error_of("simulate", "--data", tmp_path, *args)

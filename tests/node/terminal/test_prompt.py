@@ -17,7 +17,7 @@ from tests.node.processes import ROOT, TIMEOUT_SECONDS, spawn_on_terminal
 pytestmark = [pytest.mark.process, pytest.mark.posix("pseudo-terminals and SIGUSR1")]
 
 PROGRAM = [sys.executable, "-m", "tests.node.terminal.keyboard_program"]
-UP, LEFT, CTRL_C, CTRL_D = "\x1b[A", "\x1b[D", "\x03", "\x04"
+UP, LEFT, CTRL_C, CTRL_D, CTRL_U = "\x1b[A", "\x1b[D", "\x03", "\x04", "\x15"
 ENDED = "ended, prompt_toolkit imported: True"
 
 
@@ -95,22 +95,32 @@ def screen() -> Iterator[Screen]:
         yield screen
 
 
-def test_output_appears_above_the_line_being_typed(screen: Screen) -> None:
-    screen.press(f"first\rpass 0{LEFT}")
-    screen.expect("bitcraps> first", "got 'first' of 6", "bitcraps> pass 0")
-    screen.process.send_signal(signal.Signals["SIGUSR1"])
-    screen.expect("got 'first' of 6", "echo", "error", "print in a thread", "bitcraps> pass 0")
-    screen.press("1\r")
-    screen.expect("print in a thread", "bitcraps> pass 10", "got 'pass 10' of 8", "bitcraps>")
+@pytest.fixture(scope="module")
+def shared() -> Iterator[Screen]:
+    """A screen that each test leaves at an empty prompt."""
+    with open_screen("xterm") as screen:
+        screen.expect("bitcraps>")
+        yield screen
 
 
-def test_tab_completes_and_up_recalls(screen: Screen) -> None:
-    screen.press("pl\t")
-    screen.expect("bitcraps> place")
-    screen.press(" 6\r")
-    screen.expect("got 'place 6' of 8", "bitcraps>")
-    screen.press(UP)
-    screen.expect("got 'place 6' of 8", "bitcraps> place 6")
+def test_output_appears_above_the_line_being_typed(shared: Screen) -> None:
+    shared.press(f"first\rpass 0{LEFT}")
+    shared.expect("bitcraps> first", "got 'first' of 6", "bitcraps> pass 0")
+    shared.process.send_signal(signal.Signals["SIGUSR1"])
+    shared.expect("got 'first' of 6", "echo", "error", "print in a thread", "bitcraps> pass 0")
+    shared.press("1\r")
+    shared.expect("print in a thread", "bitcraps> pass 10", "got 'pass 10' of 8", "bitcraps>")
+
+
+def test_tab_completes_and_up_recalls(shared: Screen) -> None:
+    shared.press("pl\t")
+    shared.expect("bitcraps> place")
+    shared.press(" 6\r")
+    shared.expect("got 'place 6' of 8", "bitcraps>")
+    shared.press(UP)
+    shared.expect("got 'place 6' of 8", "bitcraps> place 6")
+    shared.press(CTRL_U)
+    shared.expect("got 'place 6' of 8", "bitcraps>")
 
 
 def test_pasted_lines_are_separate_commands(screen: Screen) -> None:
@@ -120,14 +130,14 @@ def test_pasted_lines_are_separate_commands(screen: Screen) -> None:
     assert lines == ["got 'sit' of 4", "got 'ready' of 6"]
 
 
-def test_long_line_is_truncated(screen: Screen) -> None:
-    screen.press("x" * 500 + "\r")
-    screen.expect(f"got '{'x' * 20}' of 202", "bitcraps>")
+def test_long_line_is_truncated(shared: Screen) -> None:
+    shared.press("x" * 500 + "\r")
+    shared.expect(f"got '{'x' * 20}' of 202", "bitcraps>")
 
 
-def test_ctrl_d_does_not_end_the_input_within_a_line(screen: Screen) -> None:
-    screen.press(f"sit{CTRL_D}\r")
-    screen.expect("bitcraps> sit", "got 'sit' of 4", "bitcraps>")
+def test_ctrl_d_does_not_end_the_input_within_a_line(shared: Screen) -> None:
+    shared.press(f"sit{CTRL_D}\r")
+    shared.expect("bitcraps> sit", "got 'sit' of 4", "bitcraps>")
 
 
 @pytest.mark.parametrize(
