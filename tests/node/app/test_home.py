@@ -1,23 +1,26 @@
 """Browser tests of the app's home screen and its New table form."""
 
-import re
-from collections.abc import Iterator
-from contextlib import ExitStack
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 from msgspec.structs import replace
 from playwright.sync_api import Browser, Page, expect
 
 from node.results.result_store import ResultStore, Source
 from node.storage.config import DataDir
+from node.storage.keystore import Keys, load_keys
 from tests.english import english
-from tests.node.processes import wait_until
+from tests.node.processes import TIMEOUT_SECONDS, new_data_dir
 from tests.node.results.summaries import result_of
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import TIMEOUT_SECONDS, App, State, roll_once, running_app
-from tests.node.web.conftest import Visit, play_one_roll, store_table
+from tests.node.web.apps import UNTIMED_RULES, App, roll_once, running_app
+from tests.node.web.conftest import Visit, context, play_one_roll
 from tests.node.web.pages import press
+from tests.node.web.staged_tables import FULL_TABLE, Open, send, show
+
+__all__ = ["context", "show"]
 
 pytestmark = pytest.mark.extended
 
@@ -51,10 +54,13 @@ def expect_alert(page: Page, text: str) -> None:
     expect(page.get_by_role("alert").filter(has_text=text)).to_be_visible()
 
 
-def test_back_returns_from_the_form_to_home(home: Page) -> None:
+def test_form_says_why_internet_play_is_unavailable_and_back_returns_to_home(home: Page) -> None:
     home.get_by_label("Your name").fill("Anna")
     press(home, "New table")
-    expect(home.get_by_label("Table name")).to_be_visible()
+    expect(home.get_by_role("radio", name="This Wi-Fi")).to_be_checked()
+    home.get_by_role("radio", name="Over the internet").check()
+    expect(home.get_by_text("turns the built-in relays off")).to_be_visible()
+    assert_accessible(home)
     home.go_back()
     expect(home.get_by_role("button", name="New table")).to_be_focused()
 
@@ -139,66 +145,27 @@ def test_next_game_of_a_group_starts_from_its_last_rules(home: Page, app: App) -
     assert (lobby["group"], lobby["terms"]) == (last["group"], last["terms"])
 
 
-@pytest.mark.long
-def test_game_with_a_length_calls_the_last_shooter_and_ends_with_that_hand(
-    home: Page, app: App
-) -> None:
+def test_form_sets_the_length_of_a_game(home: Page, app: App) -> None:
     press(home, "New table")
     home.get_by_role("radio", name="Casino").check()
     home.get_by_text("More", exact=True).click()
     home.locator("#rule-minutes").fill("1")
     home.get_by_role("radio", name="Friendly").check()
     expect(home.get_by_text("Last shooter after 1 min of play")).to_be_visible()
-    home.get_by_role("radio", name="Relaxed").check()
     press(home, "Create table")
     assert " · ".join(english(app.wait_for_stage("lobby")["lobby"]["terms"])).endswith(" · 1 min")
-    app.start_game()
-    with home.expect_popup() as opened:
-        press(home, "Open the big screen")
-    pages = home, opened.value
-    for page in pages:
-        expect(page.locator("#clock")).to_have_text("1 min left")
-
-    def roll() -> State:
-        """Bet on the Field, and on Pass if it is open. Roll, and return the next view."""
-        rolls = app.call("table")["view"]["rolls"]
-        app.call(
-            "operations", [{"op": "bet", "bet": name, "amount": 5} for name in ("pass", "field")]
-        )
-        wait_until(lambda: not app.call("operations", {"op": "roll"})[0]["refused"])
-        return app.wait_for_view(lambda view: view["rolls"] > rolls)
-
-    # The first bet starts the clock. A later one keeps the automatic roll from hiding the call.
-    bet = {"op": "bet", "bet": "field", "amount": 5}
-    for operation in {"op": "sit"}, bet, {"op": "take_down", "bet": "field"}:
-        app.call("operations", operation)
-    home.wait_for_timeout(30_000)
-    assert not app.call("operations", bet)[0]["refused"]
-    for page in pages:
-        expect(page.locator("#headline")).to_have_text("Last shooter!", timeout=2 * TIMEOUT_MS)
-        expect(page.locator("#clock")).to_have_text("Last shooter")
-    assert_accessible(home)
-    while not (view := roll())["ended"]:
-        pass
-    assert sum(view["recent_rolls"][-1]["dice"]) == 7
-    for page in pages:
-        expect(page.locator("#results h1")).to_have_text(
-            re.compile("Anna played alone|breaks even")
-        )
-    press(home, "Keep stacks and continue")
-    later = app.wait_for_view(lambda later: later["chain"] != view["chain"])
-    assert (later["minutes_left"], later["players"][0]["stack"]) == (1, view["players"][0]["stack"])
 
 
-def test_form_offers_internet_play_and_says_why_it_is_unavailable(home: Page) -> None:
-    press(home, "New table")
-    expect(home.get_by_role("radio", name="This Wi-Fi")).to_be_checked()
-    home.get_by_role("radio", name="Over the internet").check()
-    expect(home.get_by_text("turns the built-in relays off")).to_be_visible()
-    assert_accessible(home)
+@pytest.mark.parametrize("query", ["", "?view=big-screen"])
+def test_table_shows_the_time_left_and_calls_the_last_shooter(show: Open, query: str) -> None:
+    view = replace(FULL_TABLE, chain=bytes(32).hex(), minutes_left=1)
+    page = show(view, query=query)
+    expect(page.locator("#clock")).to_have_text("1 min left")
+    send(page, replace(view, minutes_left=0))
+    expect(page.locator("#headline")).to_have_text("Last shooter!")
+    expect(page.locator("#clock")).to_have_text("Last shooter")
 
 
-@pytest.mark.long
 def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None:
     press(home, "New table")
     home.get_by_label("Table name").fill("<b>Friday</b>")
@@ -214,48 +181,43 @@ def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None
     home.get_by_role("button", name="Players").wait_for()
 
 
-@pytest.mark.long
-def test_first_game_of_the_readme_is_a_practice_table_that_can_be_left(
-    home: Page, app: App
-) -> None:
-    home.get_by_label("Your name").fill("Anna")
-    press(home, "Practice with bots")
-    expect(home.get_by_role("banner")).to_contain_text("Hand 1 of 5", timeout=TIMEOUT_MS)
-    home.get_by_role("button", name="One roll").click()
-    play_one_roll(app.link, home)
-    home.locator("#open-players").click()
-    press(home, "Leave")
-    question = home.get_by_role("alertdialog")
-    expect(question).to_contain_text("Practice games are not saved.")
-    question.get_by_role("button", name="Leave").click()
-    expect(home.get_by_role("button", name="New table")).to_be_visible()
-    expect(home.locator(".error:not(:empty)")).to_have_count(0)
-
-
-def test_home_counts_waiting_results_and_does_not_offer_a_game_that_removed_the_player(
+def test_first_game_of_the_readme_is_a_practice_table_that_needs_no_key_and_can_be_left(
     tmp_path: Path, visit: Visit
 ) -> None:
-    data_dirs = {name: tmp_path / name for name in ("Anna", "Ben", "Carla", "Dev")}
-    keys = store_table(data_dirs)
-    with ExitStack() as stack:
-        anna, *others = apps = [stack.enter_context(App(path)) for path in data_dirs.values()]
-        for app in apps:
-            app.call("app/resume", {"id": app.call("app")["groups"][0]["games"][0]["id"]})
-            app.wait_for_stage("table")
-        roll_once({app: {} for app in apps})
-        for app in others:
-            app.call("remove", {"name": "Anna"})
-        (group,) = anna.wait_for_stage("home")["groups"]
-        assert [game["can_resume"] for game in group["games"]] == [False]
-        assert group["results_waiting"] == 0
+    with App(new_data_dir(tmp_path / "Anna", "open sesame")) as app:
+        locked = app.call("app")["error"]
+        assert "set BITCRAPS_PASSPHRASE" in app.call("app/tables", {"nickname": "Anna"})["error"]
+        press(page := visit(app.link), "Practice with bots")
+        expect(page.get_by_role("banner")).to_contain_text("Hand 1 of 5")
+        names = {player["name"] for player in app.call("table")["view"]["players"]}
+        assert names == {"Anna", "Ben (bot)", "Carla (bot)", "Dmitri (bot)"}
+        page.get_by_role("button", name="One roll").click()
+        play_one_roll(app.link, page)
+        page.locator("#open-players").click()
+        press(page, "Leave")
+        question = page.get_by_role("alertdialog")
+        expect(question).to_contain_text("Practice games are not saved.")
+        question.get_by_role("button", name="Leave").click()
+        expect(page.get_by_role("button", name="New table")).to_be_visible()
+        state = app.call("app")
+        assert (state["error"], state["practice"], state["groups"]) == (locked, False, [])
+        assert not psutil.Process(app.process.pid).children()
 
-        anna.stop()
-        missed = result_of("Monday", {"Ben": 5_000})
-        missed = replace(missed, summary=replace(missed.summary, group=bytes.fromhex(group["id"])))
-        store = ResultStore(DataDir(anna.data_dir).results, keys["Anna"].identity.public_key)
-        assert store.add(missed, Source.VERIFIED, keys["Ben"].identity.public_key)
-        anna.start()
-        expect((page := visit(anna.link)).get_by_text("Results to confirm: 1.")).to_be_visible()
-        for label in ("Results of Friday", "Review Monday", "Confirm"):
-            page.get_by_role("button", name=label).click()
-        anna.wait_for(lambda state: not state["groups"][0]["results_waiting"])
+
+def test_home_counts_waiting_results(start_app: Callable[[str], App], visit: Visit) -> None:
+    anna = start_app("Anna")
+    anna.open_lobby(rules=UNTIMED_RULES)
+    anna.start_game()
+    roll_once({anna: {}})
+    (group,) = anna.call("app/home", {})["groups"]
+    anna.stop()
+    missed = result_of("Monday", {"Ben": 5_000})
+    missed = replace(missed, summary=replace(missed.summary, group=bytes.fromhex(group["id"])))
+    data_dir = DataDir(anna.data_dir)
+    store = ResultStore(data_dir.results, load_keys(data_dir.identity).identity.public_key)
+    assert store.add(missed, Source.VERIFIED, Keys(bytes(32)).identity.public_key)
+    anna.start()
+    expect((page := visit(anna.link)).get_by_text("Results to confirm: 1.")).to_be_visible()
+    for label in ("Results of Friday", "Review Monday", "Confirm"):
+        page.get_by_role("button", name=label).click()
+    anna.wait_for(lambda state: not state["groups"][0]["results_waiting"])

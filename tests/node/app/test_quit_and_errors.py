@@ -11,8 +11,8 @@ import pytest
 from playwright.sync_api import Browser, Error, Page, expect
 
 from node.storage.config import APP_LOG_FILE
-from tests.node.processes import messages
-from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player, double_click
+from tests.node.processes import TIMEOUT_SECONDS, messages
+from tests.node.web.apps import App, create_player, double_click
 from tests.node.web.conftest import Visit, read_page_url, start_node, store_table
 from tests.node.web.pages import press
 
@@ -99,6 +99,10 @@ def test_quit_asks_first_if_others_are_in_the_lobby_or_the_game(
     ben.join_lobby("Ben", link)
     page = visit(anna.link)
     expect(page.locator(".arrivals li")).to_have_count(2)
+    expect(links := page.locator("#lobby header .link")).to_have_count(3)
+    for width in (1200, 390):
+        page.set_viewport_size({"width": width, "height": 800})
+        assert links.evaluate_all("all => new Set(all.map(link => link.offsetTop)).size") == 1
     press(page, "Quit")
     expect(page.get_by_role("alertdialog")).to_contain_text("Quit and close the table?")
     press(page, "Cancel")
@@ -130,15 +134,6 @@ def test_uncaught_javascript_errors_appear_in_the_page(
         page.route("**/bug.js", lambda r: r.fulfill(body=script, content_type="text/javascript"))
         page.add_script_tag(url="bug.js")
         expect(toast).to_contain_text("a bug. Reload it. (RangeError: planted)")
-
-
-def test_links_of_the_lobby_share_one_row(start_app: StartApp, visit: Visit) -> None:
-    (app := start_app("Anna")).open_lobby()
-    page = visit(app.link)
-    expect(links := page.locator("#lobby header .link")).to_have_count(3)
-    for width in (390, 1200):
-        page.set_viewport_size({"width": width, "height": 800})
-        assert links.evaluate_all("all => new Set(all.map(link => link.offsetTop)).size") == 1
 
 
 def test_quit_ends_a_node_that_a_terminal_runs(tmp_path: Path, visit: Visit) -> None:

@@ -4,17 +4,18 @@ import os
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
+from urllib.request import urlopen
 
 import pytest
 from playwright.sync_api import Browser, expect
 from typing_extensions import override
 
 from node import system
+from node.storage.app_settings import load_app_settings
 from node.storage.config import APP_LOG_FILE, DataDir
 from node.storage.folder import REDIRECT_FILE, choose_spare, find_folder, find_spare
-from tests.node.processes import command, messages, run_checked, usage_error
+from tests.node.processes import TIMEOUT_SECONDS, command, messages, run_checked, usage_error
 from tests.node.web.apps import (
-    TIMEOUT_SECONDS,
     UNTIMED_RULES,
     App,
     create_player,
@@ -91,29 +92,40 @@ UNUSABLE: dict[str, Callable[[Path], list[str]]] = {
 @pytest.mark.needs("bindfs")
 @pytest.mark.needs("strace")
 @pytest.mark.parametrize("cause", UNUSABLE)
-def test_page_names_the_cause_and_offers_a_folder_that_is_found_again(
-    tmp_path: Path, browser: Browser, monkeypatch: pytest.MonkeyPatch, cause: str
+def test_page_names_the_cause_and_offers_a_folder_that_works(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cause: str
 ) -> None:
     monkeypatch.setenv("HOME", str(tmp_path))
-    (folder := tmp_path / "<b>disk").mkdir()
-    with (
-        double_click(tmp_path, folder, UNUSABLE[cause](folder)) as (_, next_link),
-        browser.new_context() as context,
-    ):
-        page = context.new_page()
-        page.goto(next_link())
-        text = page.locator("main").inner_text()
+    (folder := tmp_path / "disk").mkdir()
+    with double_click(tmp_path, folder, UNUSABLE[cause](folder)) as (_, next_link):
+        with urlopen(link := next_link(), timeout=TIMEOUT_SECONDS) as page:
+            text = page.read().decode()
         assert cause in text
         assert f"your key and your standings stay behind in {folder}" in text
         assert "--data" not in text
+        urlopen(link, b"use=", TIMEOUT_SECONDS).close()
+        token = next_link().partition("#")[2]
+    (spare,) = tmp_path.glob("BitCraps-*")
+    assert str(spare) in text
+    assert load_app_settings(DataDir(spare)).token == token
+
+
+@pytest.mark.posix("the browser is a shell script")
+def test_folder_that_was_chosen_on_the_page_is_found_again(
+    tmp_path: Path, browser: Browser, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path))
+    (file := tmp_path / "<b>file").touch()
+    with double_click(tmp_path, file) as (_, next_link), browser.new_context() as context:
+        (page := context.new_page()).goto(next_link())
+        expect(page.locator("main")).to_contain_text(f"stay behind in {file}")
         press(page, "Use that folder")
         expect(page.get_by_role("heading")).to_contain_text("opening in a new tab")
         page.goto(link := next_link())
         (spare,) = tmp_path.glob("BitCraps-*")
-        assert str(spare) in text
         press(page, "Problems?")
         expect(page.get_by_text(f"Errors are written to {spare}")).to_be_visible()
-        with double_click(tmp_path, folder) as (_, second_link):
+        with double_click(tmp_path, file) as (_, second_link):
             assert second_link() == link
 
 

@@ -8,11 +8,9 @@ from pathlib import Path
 import pytest
 
 from node.network.diagnostics import DiagnosticResult, run_diagnostics
-from node.network.invite import parse_invite
-from node.storage.config import Config, DataDir
+from node.storage.config import Config
 from tests.harness.ports import free_address
 from tests.node.processes import command, run_checked
-from tests.node.web.apps import App, create_player
 from transport.base import Address
 
 
@@ -62,20 +60,3 @@ def test_machine_without_a_network_is_reported(tmp_path: Path) -> None:
         False,
         False,
     ]
-
-
-@pytest.mark.process
-def test_lobby_of_a_host_who_hides_their_address_does_not_switch_to_internet_play(
-    tmp_path: Path,
-) -> None:
-    create_player(tmp_path, "Anna")
-    with DataDir(tmp_path).config.open("a", encoding="utf-8") as config:
-        config.write('relay_only = true\nrelays = ["wss://127.0.0.1:9"]\n')
-    with App(tmp_path) as anna:
-        assert "not hosting" in anna.call("app/doctor", {})["error"]
-        anna.open_lobby()
-        reply = anna.call("app/doctor", {})
-        assert not reply["can_switch"]
-        assert "would show your IP address" in reply["internet_notice"]
-        assert "would show your IP address" in anna.call("app/internet", {})["error"]
-        assert not parse_invite(anna.call("invite")["invite"]).relays

@@ -189,7 +189,7 @@ def double_click(
     variables = {"BITCRAPS_HOME": str(data_dir), "BROWSER": str(browser), "DISPLAY": ":99"}
     environment = {**os.environ, **variables}
     environment.pop("SSH_CONNECTION", None)
-    with subprocess.Popen(
+    with QuickPopen(
         command, env=environment, stdin=subprocess.DEVNULL, stderr=subprocess.PIPE, text=True
     ) as process:
         try:
