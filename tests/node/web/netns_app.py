@@ -11,6 +11,7 @@ import threading
 from contextlib import suppress
 
 from node.__main__ import main
+from node.app import nearby
 
 
 def copy(source: socket.socket, target: socket.socket) -> None:
@@ -32,4 +33,10 @@ if __name__ == "__main__":
     subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
     outside = socket.socket(fileno=int(sys.argv.pop(1)))
     threading.Thread(target=forward, args=(outside,), daemon=True).start()
+    with suppress(ImportError):  # A test may hide the packages for Bluetooth.
+        from transport.ble import adapter
+
+        # The fake daemons answer at once, so the app can scan five times as often.
+        adapter.SCAN_SECONDS //= 5
+        nearby.BROWSE_PAUSE_SECONDS /= 5  # type: ignore[assignment]
     main()

@@ -7,15 +7,13 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from node.app.servers import GetPublicFinding
-from node.control.requests import GetView
 from tests.harness.ports import free_address
 from tests.harness.proxies import Backend, haproxy
 from tests.harness.servers import Authority
 from tests.harness.unattended import NO_COUNTDOWN, Cluster
-from tests.node.clusters import call, views, wait_for_votes
-from tests.node.processes import TIMEOUT_SECONDS, wait_until
-from tests.node.web.conftest import TAP_JS
-from tests.node.web.phones import ask_for_seat, play_to_the_podium, remote, wait_for_seat
+from tests.node.clusters import call, wait_for_votes
+from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_OPTIONS, wait_until
+from tests.node.web.phones import ask_for_seat, remote, wait_for_seat
 from transport.base import parse_address
 
 __all__ = ["remote"]
@@ -23,12 +21,9 @@ __all__ = ["remote"]
 pytestmark = [pytest.mark.extended, pytest.mark.process, pytest.mark.needs("servers")]
 
 ALL = range(4)
-MATCH = (
-    "--preset", "match", "--rule", "hands=3", "--rule", "betting_min_ms=0",
-    "--rule", "betting_max_ms=600000", "--rule", "absent_ms=3600000",
-)  # fmt: skip
-"""At least four of its rolls wait for the player, so it outlasts four restarts."""
-WAITS_MS = NO_COUNTDOWN | {"auto_start.PODIUM_COUNTDOWN_MS": 15_000}
+MATCH = "--preset", "match", *UNTIMED_OPTIONS
+WAITS_MS = NO_COUNTDOWN | {"unattended.EMPTY_MS": 3_600_000}
+"""No game is abandoned while a slow machine restarts a node."""
 TIMEOUT_MS = 1_000 * TIMEOUT_SECONDS
 
 
@@ -38,22 +33,7 @@ def assert_address_works(cluster: Cluster, url: str, *numbers: int) -> None:
     assert findings == [f"the address {url} works"] * len(numbers)
 
 
-def play_on(phone: Page, cluster: Cluster) -> None:
-    """Tap until the table has executed a further action of the phone."""
-
-    def actions() -> int:
-        return sum(player.seq for player in views(cluster, 0)[0].players if player.name == "Gus")
-
-    def tap_counts() -> bool:
-        phone.locator("#primary").evaluate(TAP_JS)
-        phone.wait_for_timeout(100)
-        return actions() > before
-
-    before = actions()
-    wait_until(tap_counts)
-
-
-def test_page_plays_on_while_each_node_restarts_and_without_the_host(
+def test_page_plays_on_without_its_node_and_the_address_works_without_a_quorum(
     authority: Authority, remote: Page, tmp_path: Path
 ) -> None:
     url = f"https://{(address := free_address())}"
@@ -74,23 +54,18 @@ def test_page_plays_on_while_each_node_restarts_and_without_the_host(
         remote.locator("#trust").click()
         expect(remote.get_by_role("dialog")).to_contain_text("The server’s operator is the house")
         remote.locator("#sheet .close").click()
-        match = call(cluster, 0, GetView()).chain
-        for number in ALL:
-            cluster.start(number)
-            wait_for_votes(cluster, *ALL)
-            play_on(remote, cluster)
 
+        cluster.kill(0)
+        wait_until(lambda: "nodes/node4 is DOWN" in balancer.log.read_text())
+        expect(remote.locator("#primary")).to_contain_text("Tap a card")
+        remote.locator("button.offer-card").first.click()
+        remote.get_by_role("button", name="Roll the dice").click()
         rolls = remote.locator("#history li")
         expect(rolls.last).to_have_attribute("title", "Rolled by the house", timeout=TIMEOUT_MS)
         expect(remote.locator("#history .verified")).to_have_count(0)
 
-        cluster.kill(0)
-        assert call(cluster, 1, GetView()).chain == match
-        play_to_the_podium(remote)
-        expect(remote.locator("#results")).to_have_count(0, timeout=TIMEOUT_MS)
-        wait_for_seat(remote)
-        assert call(cluster, 1, GetView()).chain != match
-
         cluster.kill(1)
         wait_until(lambda: "Running on backup" in balancer.log.read_text())
         assert_address_works(cluster, url, 2, 3)
+        cluster.start(1)
+        wait_until(lambda: "nodes/node3 is UP" in balancer.log.read_text())

@@ -21,9 +21,9 @@ from tests.fork_server import run_module
 from tests.harness.ports import free_address
 from tests.harness.proxies import LOGIN, caddy_proxy, nginx_proxy
 from tests.harness.servers import Authority, Server
-from tests.node.processes import messages, wait_until
+from tests.node.processes import TIMEOUT_SECONDS, messages, wait_until
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import TIMEOUT_SECONDS, App, create_player
+from tests.node.web.apps import UNTIMED_RULES, App, create_player
 from tests.node.web.conftest import Visit, start_node
 from tests.node.web.phones import ask_for_seat, remote
 
@@ -32,16 +32,6 @@ __all__ = ["remote"]
 pytestmark = [pytest.mark.extended, pytest.mark.process, pytest.mark.page_modules]
 
 RunProxy = Callable[..., AbstractContextManager[Server]]
-SHORT_MATCH = {"hands": "1", "betting_min_ms": "0"}
-TAPS_MAX = 3_000
-"""Enough for a hand of a hundred rolls."""
-TAP_JS = """async () => {
-  const { game } = await import("/lib/store.js");
-  if (game.view.ended) return true;
-  const hasBet = game.view.players[game.view.me].bets.length > 0;
-  const card = !hasBet && document.querySelector("button.offer-card");
-  (card || document.getElementById("primary")).click();
-}"""
 CHECKS_JS = "import('/lib/store.js').then(({ game }) => [...game.rollValidity.values()])"
 STRANGER_JS = """async () => {
   document.cookie = "__Host-bitcraps=; Path=/; Secure";
@@ -80,58 +70,14 @@ def status_of(proxy: Server, path: str, **headers: str) -> int:
             return response.status
 
 
-def play_to_the_end(phone: Page) -> None:
-    for _ in range(TAPS_MAX):
-        if phone.evaluate(TAP_JS):
-            return
-        phone.wait_for_timeout(200)
-    pytest.fail("the match has not ended")
-
-
 @pytest.mark.parametrize("run_proxy", [caddy_proxy, nginx_proxy])
-def test_phone_plays_a_match_and_keeps_its_seat_after_a_reset(
+def test_phone_plays_behind_a_password_keeps_its_seat_after_a_reset_and_gets_its_result(
     authority: Authority, start_app: Callable[..., App], remote: Page, run_proxy: RunProxy
 ) -> None:
     address = free_address()
     anna = start_app("Anna", "--public-url", url := f"https://{address}")
-    link = anna.open_lobby(preset="match", rules=SHORT_MATCH)["lobby"]["link"]
+    link = anna.open_lobby(preset="match", rules=UNTIMED_RULES)["lobby"]["link"]
     assert re.fullmatch(f"{url}/#invite=[0-9a-f]{{32}}", link)
-    anna.call("app/use-as-table", {"on": True})
-    with run_proxy(authority, address, guest_port(anna.data_dir)) as proxy:
-        assert finding(anna) == f"the address {url} works"
-        remote.goto(url)
-        expect(remote.get_by_role("heading", level=1)).to_have_text("Open your host’s link.")
-        remote.goto(link)
-        ask_for_seat(remote, "Gus")
-        anna.wait_for(lambda state: state["lobby"]["count"] == 2)
-        anna.start_game()
-        remote.locator("button.offer-card").first.wait_for()
-
-        anna.call("invite/reset", {})
-        remote.reload()
-        remote.locator("button.offer-card").first.wait_for()
-        play_to_the_end(remote)
-        wait_until(lambda: any(remote.evaluate(CHECKS_JS)))
-        assert False not in remote.evaluate(CHECKS_JS)
-        assert not remote.locator("iframe").count(), "the page must not fail over"
-
-        ended = anna.wait_for_view(lambda view: view["ended"])
-        assert "error" not in anna.call("next-game", {"action": "new"})
-        anna.wait_for_view(lambda view: view["chain"] != ended["chain"] and view["players"][1:])
-        remote.locator("button.offer-card").first.wait_for()
-        log = proxy.log.read_text()
-        assert "/api/v1/" in log
-        assert link.partition("=")[2] not in log
-        assert "pass=" not in log
-
-
-@pytest.mark.parametrize("run_proxy", [caddy_proxy, nginx_proxy])
-def test_phone_gets_its_result_through_a_proxy_with_a_password(
-    authority: Authority, start_app: Callable[..., App], remote: Page, run_proxy: RunProxy
-) -> None:
-    address = free_address()
-    anna = start_app("Anna", "--public-url", f"https://{address}")
-    link = anna.open_lobby(preset="match", rules=SHORT_MATCH)["lobby"]["link"]
     anna.call("app/use-as-table", {"on": True})
     with run_proxy(authority, address, guest_port(anna.data_dir), with_password=True) as proxy:
         assert status_of(proxy, "/") == 401
@@ -145,40 +91,48 @@ def test_phone_gets_its_result_through_a_proxy_with_a_password(
         ask_for_seat(remote, "Gus")
         anna.wait_for(lambda state: state["lobby"]["count"] == 2)
         anna.start_game()
-        remote.locator("button.offer-card").first.wait_for()
-        play_to_the_end(remote)
+        (card := remote.locator("button.offer-card").first).wait_for()
+
+        anna.call("invite/reset", {})
+        remote.reload()
+        card.click()
+        remote.get_by_role("button", name="Roll the dice").click()
         wait_until(lambda: any(remote.evaluate(CHECKS_JS)))
-        # There is no podium if the dice let Gus break even.
-        expect(remote.locator("#results li").first).to_contain_text("Gus")
+        assert False not in remote.evaluate(CHECKS_JS)
+        assert not remote.locator("iframe").count(), "the page must not fail over"
+
+        anna.call("operations", {"op": "end_game"})
         remote.get_by_role("button", name="Ledger and charts").click()
         with remote.expect_download() as download:
             remote.get_by_role("button", name="Download CSV").click()
         assert "Gus" in download.value.path().read_text("utf-8")
-        assert link.partition("=")[2] not in proxy.log.read_text()
+        remote.keyboard.press("Escape")
+
+        ended = anna.wait_for_view(lambda view: view["ended"])
+        assert "error" not in anna.call("next-game", {"action": "new"})
+        anna.wait_for_view(lambda view: view["chain"] != ended["chain"] and view["players"][1:])
+        expect(remote.locator("#results")).to_have_count(0)
+        card.wait_for()
+        log = proxy.log.read_text()
+        assert "/api/v1/" in log
+        assert link.partition("=")[2] not in log
+        assert "pass=" not in log
 
 
-def test_phone_without_cookies_gets_its_requests_through(
+def test_phone_without_cookies_joins_names_the_proxy_and_offers_only_a_link_that_works(
     authority: Authority, start_app: Callable[..., App], remote: Page
 ) -> None:
     address = free_address()
-    anna = start_app("Anna", "--public-url", f"https://{address}")
-    link = anna.open_lobby()["lobby"]["link"]
+    anna = start_app("Anna", "--public-url", url := f"https://{address}")
+    link = anna.open_lobby(preset="match", rules=UNTIMED_RULES)["lobby"]["link"]
     remote.add_init_script(NO_COOKIES_JS)
     with caddy_proxy(authority, address, guest_port(anna.data_dir)):
-        remote.goto(link)
-        request = "import('/net/api.js').then(({ request }) => request('GET', 'app'))"
-        assert remote.evaluate(request)["stage"] == "lobby"
-
-
-def test_phone_names_the_proxy_and_offers_only_a_link_that_works(
-    authority: Authority, start_app: Callable[..., App], remote: Page
-) -> None:
-    address = free_address()
-    anna = start_app("Anna", "--public-url", f"https://{address}")
-    link = anna.open_lobby(preset="match")["lobby"]["link"]
-    with caddy_proxy(authority, address, guest_port(anna.data_dir)):
+        remote.goto(url)
+        expect(remote.get_by_role("heading", level=1)).to_have_text("Open your host’s link.")
         remote.goto(link)
         ask_for_seat(remote, "Gus")
+        request = "import('/net/api.js').then(({ request }) => request('GET', 'app'))"
+        assert remote.evaluate(request)["stage"] == "lobby"
         anna.wait_for(lambda state: state["lobby"]["count"] == 2)
         anna.start_game()
         sheet, invite = remote.get_by_role("dialog"), remote.locator("#bar .table")

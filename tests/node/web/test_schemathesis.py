@@ -59,8 +59,7 @@ def check_api(app: App, port: int | None, *options: str) -> None:
             sys.executable, "-P", "-m", "schemathesis.cli", "run", str(ROOT / "docs/openapi.json"),
             "--url", f"http://127.0.0.1:{port}{API}", "--checks", "all",
             "--generation-deterministic", "--max-examples", str(EXAMPLES),
-            "--phases", "examples,coverage,fuzzing", "--no-shrink",
-            "--rate-limit", "50/s", *options,
+            "--phases", "examples,coverage,fuzzing", "--no-shrink", *options,
         ],
         cwd=directory, env={**os.environ, "PYTHONUTF8": "1"}, capture_output=True,
         encoding="utf-8", timeout=RUN_SECONDS_MAX, check=False,
@@ -96,4 +95,4 @@ def test_owner_server_at_home_matches_the_openapi_file(
 def test_guest_server_matches_the_openapi_file(app: App) -> None:
     port = urlsplit(app.open_lobby()["lobby"]["link"]).port
     app.start_game()
-    check_api(app, port, "--exclude-tag", "owner")
+    check_api(app, port, "--exclude-tag", "owner", "--rate-limit", "50/s")
