@@ -20,6 +20,7 @@ from node.web.state.feed import PageState, TablePart, game_page_state
 from node.web.state.lobby import LobbyState
 from node.web.static_files import build_id, read_static_files
 from tests.node.view_fixtures import RULES, TABLE
+from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.layout import WIDE
 
 CRAPLESS = CrapsRules(CrapsParams(crapless=1))
@@ -146,6 +147,12 @@ def send(
     page.locator(f"#die-{view.rolls + bool(view.early_roll)}-0").wait_for()
 
 
+def take_posted(page: Page) -> object:
+    """Wait until the page has submitted something, and remove and return all of `posted`."""
+    page.wait_for_function("() => posted.length")
+    return page.evaluate("posted.splice(0)")
+
+
 def wait_for_roll_checks(page: Page) -> None:
     """Wait until the page has marked every roll as unchecked. A staged node sends no proofs."""
     expect(page.locator("#history li:not(.unchecked)")).to_have_count(0)
@@ -154,7 +161,7 @@ def wait_for_roll_checks(page: Page) -> None:
 @pytest.fixture
 def show(context: BrowserContext) -> Iterator[Open]:
     """Return a function that opens the page at a table or on another screen, without a node."""
-    context.set_default_timeout(10_000)
+    context.set_default_timeout(TIMEOUT_SECONDS * 1000)
     files = read_static_files()
     errors: list[str] = []
 

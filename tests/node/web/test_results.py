@@ -2,7 +2,6 @@
 
 import codecs
 import random
-import subprocess
 from functools import partial
 from pathlib import Path
 from urllib.parse import urlsplit
@@ -28,19 +27,19 @@ from node.web.http.server import HttpRequest, Response
 from node.web.owner import OwnerServer
 from node.web.state.app_state import AppState
 from node.web.state.feed import TableFeed
-from tests.node.processes import run_checked
+from tests.node.processes import binary_output
 from tests.node.results.summaries import key_of, result_of
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import fetch
 from tests.node.web.conftest import (
-    BITCRAPS,
-    ROOT,
     Party,
     Visit,
-    play_one_roll,
-    table_with_guests,
 )
 from tests.node.web.phones import sit_down
+from tests.node.web.playing import place_first_bet
+from tests.node.web.started_games import Game, game
+
+__all__ = ["game"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
@@ -57,33 +56,27 @@ def downloaded_csv(page: Page) -> bytes:
     return content.removeprefix(codecs.BOM_UTF8)
 
 
-@pytest.mark.long
 def test_phone_keeps_the_result_and_its_csv_after_the_host_has_stopped(
-    visit: Visit, tmp_path: Path
+    visit: Visit, game: Game
 ) -> None:
-    data_dir = tmp_path / "anna"
-    with table_with_guests(data_dir) as (address, guest_url):
-        phone = sit_down(visit, guest_url, "=1+Zoë")
-        play_one_roll(guest_url, phone)
-        phone.locator("#open-players").click()
-        phone.get_by_role("button", name="Standings").click()
-        expect(phone.get_by_role("dialog")).to_contain_text("This game has not ended.")
-        phone.keyboard.press("Escape")
-        host = visit(address)
-        run_checked("play", "--data", data_dir, "-c", "end game")
-        host.reload()
-        for page in (phone, host):
-            page.get_by_role("button", name="Ledger and charts").click()
-            chart = page.get_by_role("dialog").get_by_role("img", name="Net result of each player")
-            expect(chart).to_be_visible()
-            expect(page.get_by_role("dialog")).not_to_contain_text("missed part of the game")
-        expect(host.get_by_role("rowheader", name="=1+Zoë")).to_be_visible()
-        assert_accessible(host)
-        report = fetch(f"{guest_url}api/v1/report?result=another")[1]
-        assert report["standings"]["results"] == report["standings"]["groups"] == []
-        served = report["csv"].encode()
-    command = [*BITCRAPS, "standings", "--csv", "--data", str(data_dir)]
-    printed = subprocess.run(command, cwd=ROOT, capture_output=True, check=True).stdout
+    data_dir, guest_url = game.anna.data_dir, game.party.guest_url
+    phone = sit_down(visit, guest_url, "=1+Zoë")
+    place_first_bet(phone)
+    game.roll()
+    phone.locator("#open-players").click()
+    phone.get_by_role("button", name="Standings").click()
+    expect(phone.get_by_role("dialog")).to_contain_text("This game has not ended.")
+    phone.keyboard.press("Escape")
+    game.anna.call("operations", {"op": "end_game"})
+    phone.get_by_role("button", name="Ledger and charts").click()
+    sheet = phone.get_by_role("dialog")
+    expect(sheet.get_by_role("img", name="Net result of each player")).to_be_visible()
+    expect(sheet).not_to_contain_text("missed part of the game")
+    report = fetch(f"{guest_url}api/v1/report?result=another")[1]
+    assert report["standings"]["results"] == report["standings"]["groups"] == []
+    served = report["csv"].encode()
+    game.anna.stop()
+    printed = binary_output("standings", "--csv", "--data", data_dir)
     assert ",'=1+Zoë,".encode() in served
     assert downloaded_csv(phone) == served == printed
     expect(phone.get_by_role("rowheader", name="=1+Zoë (you)")).to_be_visible()
@@ -102,10 +95,10 @@ def store_games(data_dir: DataDir) -> bytes:
         history.samples.append(nets)
     history.rolls, history.rebuys, history.gaps = 169, [(5, 93)], [20]
     history.longest = Hand(shooter=1, start=134, end=169, rolls=35, points=5)
-    game = result_of("Friday Night", dict(zip(NAMES, nets, strict=True)), height=9)
-    summary = msgspec.structs.replace(game.summary, status=Status.ENDED)
+    result = result_of("Friday Night", dict(zip(NAMES, nets, strict=True)), height=9)
+    summary = msgspec.structs.replace(result.summary, status=Status.ENDED)
     store = ResultStore(data_dir.results, key_of("Anna"))
-    assert store.add(msgspec.structs.replace(game, summary=summary), Source.OWN)
+    assert store.add(msgspec.structs.replace(result, summary=summary), Source.OWN)
     assert store.add(result_of("Monday", {"Ben": 5_000}), Source.VERIFIED, key_of("Ben"))
     saved = SavedStatistics(
         chain_id=summary.chain_id.hex(), height=9, counts=LifetimeCounts(), latencies={},

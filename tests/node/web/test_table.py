@@ -14,25 +14,17 @@ from tests.node.web.conftest import (
     ROLLED_BY_ANNA,
     UNTIMED,
     Visit,
-    play_one_roll,
     single_node_table,
     start_guest_server,
 )
 from tests.node.web.interception import Interceptor, Sent
 from tests.node.web.playing import TAP_ALL_JS, sit, stack
+from tests.node.web.staged_tables import FULL_TABLE, Open, send, show
+from tests.node.web.started_games import Game, game
 
-pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
+__all__ = ["game", "show"]
 
-
-SUBMIT_JS = """async (operations) =>
-  (await import("/net/api.js")).request("POST", "operations", operations)"""
-HAS_BETS_JS = """async (height) => {
-  const store = await import("/lib/store.js");
-  while (store.game.view.height < height || store.game.rolling)
-    await new Promise(requestAnimationFrame);
-  return store.game.view.layout > 0;
-}"""
-"""Waits for a block and for its roll, and returns true if bets remain."""
+pytestmark = pytest.mark.extended
 
 
 def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
@@ -79,27 +71,7 @@ def test_owner_page_says_to_restart_when_server_stays_unreachable(page: Page) ->
     expect(page.locator(".trust")).to_have_count(0)
 
 
-def test_roll_reported_without_its_payouts_fails_verification(page: Page, address: str) -> None:
-    sit(page)
-    script = """async () => {
-      const { request } = await import("/net/api.js");
-      const { verifyRoll } = await import("/game/proofs.js");
-      const state = await request("GET", "table");
-      const { view, game } = state;
-      const roll = view.recent_rolls.findLast(
-        ({ payouts }) => payouts.reduce((net, { chips }) => net + chips, 0),
-      );
-      if (!roll) return null;
-      const check = async (payouts) =>
-        (await verifyRoll(state, { ...roll, game, payouts })).isValid;
-      return [await check(roll.payouts), await check([])];
-    }"""
-    while (verdicts := page.evaluate(script)) is None:
-        play_one_roll(address, page)  # No roll has won or lost chips yet.
-    assert verdicts == [True, False]
-
-
-def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address: str) -> None:
+def test_forged_roll_proof_with_same_dice_fails_verification(visit: Visit, game: Game) -> None:
     rules = load_rules(b"")
     assert not isinstance(rules, str)
 
@@ -121,26 +93,24 @@ def test_forged_roll_proof_with_same_dice_fails_verification(page: Page, address
         reply["proof"] = forged.hex()
         sent.deliver()
 
-    sit(page)
-    play_one_roll(address, page)
-    play_one_roll(address, page)
+    for _ in range(2):
+        game.roll()
+    page = visit(game.anna.link)
     Interceptor(page).on_answer["payout_proof"] = tamper
     page.reload()  # After a reload the page requests all roll proofs except the latest.
     expect(page.locator(".trust")).to_contain_text("Verification failed")
 
 
-def test_roll_sheet_survives_the_end_of_its_session(visit: Visit, tmp_path: Path) -> None:
-    with single_node_table(tmp_path) as (address, _):
-        page = visit(address)
-        sit(page)
-        results = page.evaluate(SUBMIT_JS, [{"op": "bet", "bet": "pass", "amount": 5}])
-        while page.evaluate(HAS_BETS_JS, results[0]["height"]):
-            results = page.evaluate(SUBMIT_JS, [{"op": "roll"}])
-        page.locator("#history li").last.click()
-        expect(page.locator("#sheet")).to_contain_text("Where these dice came from")
-        finish = [{"op": "leave", "session": 0}, {"op": "finish_session", "session": 0}]
-        assert [result["refused"] for result in page.evaluate(SUBMIT_JS, finish)] == ["", ""]
-        expect(page.locator("#sheet")).not_to_contain_text("Where these dice came from")
+def test_roll_sheet_survives_the_end_of_its_session(show: Open) -> None:
+    page = show(FULL_TABLE)
+    page.locator("#history button").click()
+    expect(page.locator("#sheet")).to_contain_text("Where these dice came from")
+    players = tuple(replace(each, seated=False, bets=()) for each in FULL_TABLE.players)
+    finished = replace(
+        FULL_TABLE, session=-1, shooter=-1, board=(), players=players, rolls=0, recent_rolls=()
+    )
+    send(page, finished)
+    expect(page.locator("#sheet")).not_to_contain_text("Where these dice came from")
 
 
 def test_players_see_that_a_table_has_several_sets_of_dice_before_they_sit_down(

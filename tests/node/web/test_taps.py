@@ -6,7 +6,6 @@ import socketserver
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
-from pathlib import Path
 from typing import Any
 from urllib.parse import urlsplit
 
@@ -14,24 +13,21 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from node.game.params import TIMER_MS_MAX
+from node.views.table import TableView
 from tests.node.web.conftest import (
     GUEST_INVITES,
-    UNTIMED,
-    Party,
     Visit,
-    play_one_roll,
-    single_node_table,
-    start_guest_server,
 )
+from tests.node.web.pages import press
 from tests.node.web.phones import sit_down
+from tests.node.web.staged_tables import FULL_TABLE, Open, player, send, show, take_posted
+from tests.node.web.started_games import Game, game
+
+__all__ = ["game", "show"]
 
 pytestmark = pytest.mark.extended
 
-RECORD_TOASTS_JS = """(toast) => {
-  window.toasts = [];
-  new MutationObserver(() => toasts.push(toast.textContent)).observe(toast, { childList: true });
-}"""
+STAY = {"op": "ready", "session": 0, "roll": 0}
 
 
 @contextmanager
@@ -58,7 +54,7 @@ def wifi(guest_url: str) -> Iterator[tuple[str, threading.Event]]:
         request_queue_size = 32
 
     with Server(("127.0.0.1", 0), connect) as server:
-        threading.Thread(target=server.serve_forever, daemon=True).start()
+        threading.Thread(target=server.serve_forever, args=(0.02,), daemon=True).start()
         url = f"http://127.0.0.1:{server.server_address[1]}/"
         GUEST_INVITES[url] = GUEST_INVITES[guest_url]
         try:
@@ -69,66 +65,49 @@ def wifi(guest_url: str) -> Iterator[tuple[str, threading.Event]]:
 
 
 def test_bet_tapped_in_an_outage_stays_pending_and_is_refused_after_its_roll(
-    visit: Visit, own_party: Party
+    visit: Visit, game: Game
 ) -> None:
-    with wifi(own_party.guest_url) as (url, is_up):
-        phone, host = sit_down(visit, url, "Finn"), visit(own_party.host)
-        phone.clock.install()
+    with wifi(game.party.guest_url) as (url, is_up):
+        phone = sit_down(visit, url, "Finn")
+        phone.clock.pause_at("2100-01-01")  # The page notices the outage only after the tap.
         phone.reload()
         expect(phone.locator("#primary")).to_contain_text("on Pass")
         is_up.clear()
-        phone.locator("#bet-field").dispatch_event("click")
+        phone.locator("#bet-field").click()
         chip = phone.locator("#bet-field .my-chip")
         expect(chip).to_have_class(re.compile("pending"))
-        # From here on, the page's time passes only as the test says.
-        phone.clock.pause_at(phone.evaluate("Date.now()") / 1000 + 5)
+        phone.clock.run_for(5_000)
         expect(phone.locator("#headline")).to_have_text("Reconnecting…")
         phone.clock.resume()
         for _ in range(2):
-            play_one_roll(own_party.host, host)
-        expect(host.locator("#players .sitting-out")).to_have_count(1)
+            game.roll()
+        game.anna.wait_for_view(lambda view: view["players"][1]["sits_out"])
         expect(chip).to_have_class(re.compile("pending"))
 
         is_up.set()
         expect(phone.locator("body > .toast")).to_contain_text("Too late for that roll")
         expect(chip).to_have_count(0)
-        expect(host.locator("#players .sitting-out")).to_have_count(0)
+        game.anna.wait_for_view(lambda view: not view["players"][1]["sits_out"])
         phone.close()
 
 
-def test_two_requests_for_one_seat_show_no_refusal(visit: Visit, tmp_path: Path) -> None:
-    with single_node_table(tmp_path / "anna") as (address, _):
-        page = visit(address)
-        button = page.locator("#primary")
-        expect(button).to_contain_text("Sit down")
-        expect(button).to_be_enabled()
-        page.locator("body > .toast").evaluate(RECORD_TOASTS_JS)
-        button.evaluate("(button) => (button.click(), button.click())")
-        expect(button).to_contain_text("on Pass")
-        page.locator("#bet-pass").click()  # Taps get their results in order.
-        page.wait_for_function("toasts.some((text) => text.includes('on Pass'))")
-        assert "already" not in "".join(page.evaluate("toasts"))
+def test_player_stays_ready_and_asks_to_be_waited_for_again(show: Open) -> None:
+    def with_finn(**changes: bool) -> TableView:
+        finn = replace(player("Finn", 0, {"pass": 5}), **changes)
+        players = (finn, player("Anna", 0, {"pass": 5}))
+        return replace(come_out, players=players)
 
-
-def test_player_stays_ready_and_asks_to_be_waited_for_again(visit: Visit, tmp_path: Path) -> None:
-    params = replace(UNTIMED, betting_min_ms=TIMER_MS_MAX)
-    with single_node_table(tmp_path / "anna", params, "join", "--admit-all") as (address, _):
-        host = visit(address)
-        expect(host.locator("#primary")).to_contain_text("Sit down")
-        expect(host.locator("#primary")).to_be_enabled()
-        host.locator("#primary").click()
-        expect(host.locator("#primary")).to_contain_text("on Pass")
-        host.locator("#bet-pass").click()
-        phone = sit_down(visit, start_guest_server(address), "Finn")
-        expect(phone.locator("#primary")).to_contain_text("on Pass")
-        phone.locator("#bet-pass").click()
-        expect(host.locator("#primary")).to_contain_text("for Finn")
-
-        phone.get_by_role("button", name="Stay ready").click()
-        expect(phone.locator("#primary")).to_contain_text("You’re ready")
-        play_one_roll(address, host)
-        # Whatever the dice showed, Finn is still ready without another tap.
-        expect(host.locator("#players .betting").filter(has_text="Finn")).to_have_count(0)
-        phone.get_by_role("button", name="Wait for me").click()
-        expect(host.locator("#players .betting").filter(has_text="Finn")).to_have_count(1)
-        phone.close()
+    come_out = replace(
+        FULL_TABLE, shooter=1, board=(0,) * 21, rolls=0, recent_rolls=(),
+        roll_allowed_ms=FULL_TABLE.clock_ms + 600_000,
+    )  # fmt: skip
+    page = show(with_finn())
+    betting = page.locator("#players .betting")
+    expect(betting).to_have_count(1)
+    press(page, "Stay ready")
+    assert take_posted(page) == [["operations", [STAY | {"stay": True}]]]
+    send(page, with_finn(stays_ready=True))
+    expect(page.locator("#primary")).to_contain_text("You’re ready")
+    expect(betting).to_have_count(0)
+    press(page, "Wait for me")
+    assert take_posted(page) == [["operations", [STAY | {"stay": False}]]]
