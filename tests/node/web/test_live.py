@@ -15,6 +15,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, SetPaused, Sit
 from node.group.credentials import pass_digest
 from node.group.desk import PHONE_REQUEST_MS
+from node.lifecycle.node import NodeOptions
 from node.replica.mempool import AnyOperation, sign_action
 from node.results.inspection import open_store
 from node.storage.keystore import Keys
@@ -390,3 +391,15 @@ async def test_large_crowd_gets_a_pause_with_the_next_heartbeat_but_bets_only_wh
     assert await is_woken_after(SetPaused(1))
     monkeypatch.setattr("node.web.state.feed.LARGE_STALE_SECONDS", 0)
     assert await is_woken_after()
+
+
+async def test_seat_is_no_address_from_which_more_phones_can_join(tmp_path: Path) -> None:
+    async with hosting_lobby(tmp_path, options=NodeOptions(seats_per_address=1)) as host:
+        await host.start_game()
+        await host.ask(GUS, "Gus", invite=host.invite)
+        await host.wait_for_guest("Gus")
+        fields = await host.join_fields(Keys(b"m" * 32), "Mal") | {"invite": host.invite}
+        for keys in None, GUS:
+            async with host.socket(keys) as socket:
+                assert (await socket.call("join", **fields))["held"]
+        assert not host.table.place.reception.join_requests()

@@ -2,18 +2,26 @@
 
 import re
 from collections.abc import Callable
+from typing import Any
 
+import msgspec
 import pytest
-from playwright.sync_api import Page, expect
+from msgspec.structs import replace
+from playwright.sync_api import expect
 
 from node.game.registry import CHECKING_EDGES
-from node.group.roster import load_roster
-from node.storage.config import DataDir
+from node.settings.new_table import table_form
+from node.texts import Text
+from node.views.lobby import Agreement, LobbyPlayer
+from node.web.state.app_state import AppState
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import App
+from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import Visit
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat
+from tests.node.web.staged_tables import LOBBY, Open, send_event, show, take_posted
+
+__all__ = ["show"]
 
 pytestmark = pytest.mark.extended
 
@@ -22,20 +30,29 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
     visit: Visit, start_app: Callable[[str], App]
 ) -> None:
     anna, ben = start_app("Anna"), start_app("Ben")
-    link = anna.open_lobby()["lobby"]["link"]
+    link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
     ben.call("app/join", {"nickname": "Ben", "link": link})
     link = re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", link, count=1)
     address = link.partition("#")[0]
     host, joiner = visit(anna.link), visit(ben.link)
     shows(joiner, "Welcome, Ben.")
+    expect(joiner.get_by_text("New to you: Anna.")).to_be_visible()
 
     scanned = ask_for_seat(visit(link), "ben")
     expect(scanned.get_by_role("alert")).to_contain_text("The name ben is taken")
     expect(scanned.locator("#lobby .primary")).to_contain_text("Join as ben 2")
     assert_accessible(scanned)
     shows(ask_for_seat(scanned, "Elena"), "You’re in, Elena.")
-    typed, stranger = ask_for_seat(visit(address), "Gus"), ask_for_seat(visit(address), "Eve")
+    scanned.close()
+    scanned = ask_for_seat(visit(link), "Elena")
+    scanned.get_by_role("button", name="It’s me").click()
+    expect(host.get_by_text("Elena in another browser?")).to_be_visible()
+    host.get_by_role("button", name="Approve Elena").click()
+    expect(host.locator(".requests li")).to_have_count(0)  # A row that changes ignores Approve.
+    shows(scanned, "You’re in, Elena.")
+    typed = ask_for_seat(visit(address), "Gus")
     shows(typed, "Waiting for Anna to let you in.")
+    stranger = ask_for_seat(visit(address), "Eve")
     host.get_by_role("button", name="Approve Gus").click()
     shows(typed, "You’re in, Gus.")
     assert_accessible(host)
@@ -59,84 +76,74 @@ def test_phones_in_the_lobby_are_seated_at_the_start_without_another_tap(
     assert {player["name"] for player in players} == {"Anna", "Ben", "Elena", "Gus"}
 
 
-def test_joiner_confirms_a_table_that_differs_from_the_one_at_ready(
-    visit: Visit, start_app: Callable[[str], App]
-) -> None:
-    anna, ben, carla, dev = map(start_app, ("Anna", "Ben", "Carla", "Dev"))
-    link = anna.open_lobby()["lobby"]["link"]
-    ben.call("app/join", {"nickname": "Ben", "link": link})
-    host, joiner = visit(anna.link), visit(ben.link)
-    expect(joiner.get_by_text("New to you: Anna.")).to_be_visible()
-    assert_accessible(joiner)
-    for label in ("Ready", "Cancel", "Ready"):
-        joiner.get_by_role("button", name=label).click()
-    expect(joiner.get_by_text("Waiting for Anna to start")).to_be_visible()
-
-    carla.join_lobby("Carla", link)
-    dev.call("app/join", {"nickname": "Dev", "link": link})
-    shows(host, "4 players are here")
-    host.get_by_role("button", name="Start now").click()
-    expect(host.get_by_text("Waiting for Dev to agree.")).to_be_visible()
-    assert_accessible(host)
-    host.get_by_role("button", name="Start without Dev").click()
-    expect(joiner.get_by_text("Carla plays too.")).to_be_visible()
-    assert_accessible(joiner)
-    assert anna.call("app")["stage"] == "lobby"
-    joiner.get_by_role("button", name="Confirm").click()
-    ben.wait_for_stage("table")
-    players = ben.call("table")["view"]["players"]
-    assert {player["name"] for player in players} == {"Anna", "Ben", "Carla"}
+NAMES = ("Anna", "Ben", "Carla", "Dev")
+COMPUTERS = tuple(LobbyPlayer(name, "computer") for name in NAMES)
+JOINED = replace(LOBBY, you="Ben", is_host=False, players=COMPUTERS[:2])
 
 
-def test_host_and_joiner_see_that_unusual_rules_are_being_checked(
-    visit: Visit, start_app: Callable[[str], App]
-) -> None:
-    anna, ben = start_app("Anna"), start_app("Ben")
-    host, joiner = visit(anna.link), visit(ben.link)
-    host.get_by_role("button", name="New table").click()
-    host.get_by_role("radio", name="Casino").check()
-    host.get_by_text("More", exact=True).click()
-    host.get_by_label("Field 2 pays").fill("3")
-    host.get_by_role("button", name="Create table").click()
-    host.get_by_role("status").get_by_text(str(CHECKING_EDGES)).wait_for()
+def test_joiner_confirms_a_table_that_differs_from_the_one_at_ready(show: Open) -> None:
+    def send_agreement(**changes: Any) -> None:
+        lobby = replace(JOINED, agreement=replace(first, **changes))
+        send_event(page, "app", AppState(stage="lobby", lobby=lobby))
 
-    ben.call("app/join", {"nickname": "Ben", "link": anna.wait_for_stage("lobby")["lobby"]["link"]})
-    joiner.get_by_role("button", name="Ready").click()
-    joiner.get_by_role("status").get_by_text(str(CHECKING_EDGES)).wait_for()
-    host.get_by_role("button", name="Start now").click()
-    assert ben.wait_for_stage("table")["progress"] == ""
+    first = Agreement(shown="first", computers=NAMES[:2])
+    page = show(AppState(stage="lobby", lobby=replace(JOINED, agreement=first)))
+    page.get_by_role("button", name="Ready").click()
+    assert take_posted(page) == [["app/ready", {"shown": "first"}]]
+    send_agreement(has_agreed=True)
+    expect(page.get_by_text("Waiting for Anna to start")).to_be_visible()
+    page.get_by_role("button", name="Cancel").click()
+    assert take_posted(page) == [["app/cancel", {}]]
+
+    note = Text("note_plays_too", {"name": "Carla"})
+    send_agreement(
+        shown="second", computers=NAMES[:3], has_agreed=True, must_confirm=True, notes=(note,)
+    )
+    expect(page.get_by_text("Carla plays too.")).to_be_visible()
+    assert_accessible(page)
+    page.get_by_role("button", name="Confirm").click()
+    assert take_posted(page) == [["app/ready", {"shown": "second"}]]
 
 
-def test_computer_can_decline_to_serve_phones_before_and_after_the_start(
-    visit: Visit, start_app: Callable[[str], App]
-) -> None:
-    anna, ben, carla = map(start_app, ("Anna", "Ben", "Carla"))
-    lobby = anna.open_lobby()["lobby"]
-    assert anna.call("app")["backs_up_phones"] is None
+def test_host_starts_without_a_computer_that_does_not_agree(show: Open) -> None:
+    agreement = Agreement(shown="seen", computers=NAMES, has_agreed=True, waiting_for=("Dev",))
+    lobby = replace(LOBBY, players=COMPUTERS, agreement=agreement)
+    page = show(AppState(stage="lobby", lobby=lobby))
+    expect(page.get_by_text("Waiting for Dev to agree.")).to_be_visible()
+    page.get_by_role("button", name="Start without Dev").click()
+    assert take_posted(page) == [["app/start", {"shown": "seen", "without": ["Dev"]}]]
 
-    def decline(app: App) -> Page:
-        app.call("app/join", {"nickname": app.data_dir.name, "link": lobby["link"]})
-        app.wait_for(lambda state: state["backs_up_phones"])
-        (page := visit(app.link)).get_by_label("Also serve phones").uncheck()
-        app.wait_for(lambda state: state["backs_up_phones"] is False)
-        assert_accessible(page)
-        return page
 
-    decline(ben).get_by_role("button", name="Ready").click()
-    anna.start_game()
-    decline(carla)
-    for app in anna, ben:
-        (request,) = app.wait_for_view(lambda view: view["join_requests"])["join_requests"]
-        app.call(f"requests/{request['id']}/approve", {})
-    for app in ben, carla:
-        app.wait_for_stage("table")
-        roster = load_roster(DataDir(app.data_dir).roster(bytes.fromhex(lobby["group"])))
-        assert roster.declines_phones
+def test_host_and_joiner_see_that_unusual_rules_are_being_checked(show: Open) -> None:
+    home = AppState(stage="home", has_home=True, nickname="Anna")
+    page = show(home)
+    form = msgspec.json.encode(table_form()).decode()
+    page.evaluate("(form) => { window.fetch = async () => new Response(form); }", form)
+    page.get_by_role("button", name="New table").click()
+    expect(page.get_by_role("button", name="Create table")).to_be_visible()
+    send_event(page, "app", replace(home, progress=CHECKING_EDGES))
+    expect(page.get_by_role("status").get_by_text(str(CHECKING_EDGES))).to_be_visible()
+    send_event(page, "app", AppState(stage="lobby", lobby=JOINED, progress=CHECKING_EDGES))
+    expect(page.locator("#lobby").get_by_text(str(CHECKING_EDGES))).to_be_visible()
+
+
+def test_computer_can_decline_to_serve_phones_in_the_lobby_and_while_it_waits(show: Open) -> None:
+    page = show(AppState(stage="lobby", lobby=JOINED, backs_up_phones=True))
+    option = page.get_by_label("Also serve phones")
+    expect(option).to_be_checked()
+    option.click()
+    assert take_posted(page) == [["app/phones", {"allows": False}]]
+    send_event(page, "app", AppState(stage="joining", backs_up_phones=False))
+    expect(page.get_by_role("button", name="Cancel")).to_be_visible()
+    expect(option).not_to_be_checked()
+    assert_accessible(page)
+    option.click()
+    assert take_posted(page) == [["app/phones", {"allows": True}]]
 
 
 def test_pages_tell_the_truth_about_removals(visit: Visit, start_app: Callable[[str], App]) -> None:
     anna, ben = start_app("Anna"), start_app("Ben")
-    link = anna.open_lobby()["lobby"]["link"]
+    link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
     phone = ask_for_seat(visit(re.sub(r"//.*?:", "//127.0.0.1:", link, count=1)), "Ann")
     shows(phone, "You’re in, Ann.")
     ben.join_lobby("Ben", link)
@@ -165,29 +172,22 @@ def test_pages_tell_the_truth_about_removals(visit: Visit, start_app: Callable[[
     ben.wait_for_view(lambda view: view["chain"] != old or view["next_game"]["is_possible"])
 
 
-@pytest.mark.parametrize("starts_first", [False, True])
-def test_guest_who_changes_browsers_in_the_lobby_keeps_their_name(
-    visit: Visit, start_app: Callable[[str], App], starts_first: bool
+def test_guest_who_changes_browsers_just_before_the_start_keeps_their_name(
+    visit: Visit, start_app: Callable[[str], App]
 ) -> None:
     anna = start_app("Anna")
-    link = re.sub(r"//.*?:", "//127.0.0.1:", anna.open_lobby()["lobby"]["link"], count=1)
+    link = re.sub(
+        r"//.*?:", "//127.0.0.1:", anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"], count=1
+    )
     scanner = ask_for_seat(visit(link), "Ben")
     shows(scanner, "You’re in, Ben.")
     scanner.close()
     phone = ask_for_seat(visit(link), "Ben")
     phone.get_by_role("button", name="It’s me").click()
     shows(phone, "Waiting for Anna to let you in.")
-    if starts_first:
-        anna.start_game()
-        (request,) = anna.wait_for_view(lambda view: view["join_requests"])["join_requests"]
-        anna.call(f"requests/{request['id']}/approve", {})
-    else:
-        host = visit(anna.link)
-        expect(host.get_by_text("Ben in another browser?")).to_be_visible()
-        host.get_by_role("button", name="Approve Ben").click()
-        shows(phone, "You’re in, Ben.")
-        shows(host, "2 players are here")
-        anna.start_game()
+    anna.start_game()
+    (request,) = anna.wait_for_view(lambda view: view["join_requests"])["join_requests"]
+    anna.call(f"requests/{request['id']}/approve", {})
     view = anna.wait_for_view(lambda view: len(view["players"]) > 1)
     assert [player["name"] for player in view["players"]] == ["Anna", "Ben"]
     expect(phone.locator("#lobby")).to_have_count(0)

@@ -1,28 +1,33 @@
 """The owner's questions about a hall and about an address, and the phone that waits for them."""
 
-import json
 import re
 from collections.abc import Callable
-from typing import Any
-from urllib.parse import parse_qs, urlsplit
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import expect
 
-from consensus.encoding import digest
-from node.group.addresses import SEATS_PER_ADDRESS
-from node.group.credentials import pass_digest
-from node.replica.genesis import Join
-from node.replica.guest_budget import PARTY_GUESTS_MAX
-from node.storage.keystore import Keys
-from node.storage.table_file import member_of, sign_join
-from tests.node.processes import wait_until
+from node.views.lobby import AddressView, LobbyPlayer
+from node.views.table import MotionView
+from node.web.state.app_state import AppState
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import App
+from tests.node.web.apps import UNTIMED_RULES, App
 from tests.node.web.conftest import Visit
-from tests.node.web.live_client import LiveClient
-from tests.node.web.pages import shows
-from tests.node.web.phones import ask_for_seat
+from tests.node.web.layout import PHONE
+from tests.node.web.pages import press, shows
+from tests.node.web.phones import ask_for_seat, wait_for_seat
+from tests.node.web.staged_tables import (
+    FULL_TABLE,
+    LOBBY,
+    Open,
+    send,
+    send_event,
+    show,
+    table_of,
+    take_posted,
+)
+
+__all__ = ["show"]
 
 pytestmark = pytest.mark.extended
 
@@ -35,119 +40,73 @@ HIDDEN_WITH_FOCUS = """(rows) => rows.filter((row) => {
 """Returns the rows that something covers while they have the focus (WCAG 2.4.11)."""
 
 
-def keys_of(name: str) -> Keys:
-    return Keys(digest("phone", name.encode()))
+OFFICE = "192.0.2.7"
 
 
-class Door:
-    """The guest server of an app that has just opened a lobby. All phones come from 127.0.0.1."""
-
-    def __init__(self, app: App) -> None:
-        lobby = app.open_lobby()["lobby"]
-        self.invite, self.chain = lobby["link"], lobby["chain"]
-        self.link = re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", self.invite, count=1)
-        self.server = urlsplit(self.link).netloc
-        (self._secret,) = parse_qs(urlsplit(self.link).fragment)["invite"]
-
-    def ask(self, name: str, seat_pass: str = "") -> Any:
-        keys = keys_of(name)
-        envelope = sign_join(keys, bytes.fromhex(self.chain), Join(member_of(keys, name), guest=1))
-        with LiveClient(self.link, **{"pass": seat_pass}) as client:
-            return client.call("join", chain=self.chain, invite=self._secret, envelope=envelope)
-
-    def admit(self, numbers: range, status: str) -> None:
-        """Repeat the requests of these phones until each has had an answer with `status`."""
-        waiting = [f"Guest {number}" for number in numbers]
-
-        def is_done() -> bool:
-            waiting[:] = [name for name in waiting if self.ask(name).get("status") != status]
-            return not waiting
-
-        wait_until(is_done)
-
-
-def test_app_takes_another_limit_for_an_address(
+def test_phone_beyond_the_limit_of_its_address_waits_in_the_lobby_and_at_the_table(
     visit: Visit, start_app: Callable[..., App]
 ) -> None:
     anna = start_app("Anna", "--seats-per-address", "1")
-    door, host = Door(anna), visit(anna.link)
-    door.admit(range(1), "seated")
-    ask_for_seat(visit(door.link), "Zoe")
-    expect(host.get_by_text("1 phone has joined from 127.0.0.1,")).to_be_visible()
-
-
-def test_host_answers_both_questions_in_the_lobby(
-    visit: Visit, start_app: Callable[[str], App]
-) -> None:
-    anna = start_app("Anna")
-    door, host = Door(anna), visit(anna.link)
-    door.admit(range(SEATS_PER_ADDRESS), "seated")
-    phone = ask_for_seat(visit(door.link), "Zoe")
+    link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
+    link = re.sub(r"//.*?:", "//127.0.0.1:", link, count=1)
+    shows(ask_for_seat(visit(link), "Ben"), "You’re in, Ben.")
+    host, phone = visit(anna.link), ask_for_seat(visit(link), "Zoe")
     expect(phone.get_by_text("from your address, so Anna has been asked")).to_be_visible()
-    expect(host.get_by_text("20 phones have joined from 127.0.0.1,")).to_be_visible()
-    expect(host.get_by_text("Shares 127.0.0.1").first).to_be_visible()
-    assert_accessible(host)
-    host.get_by_role("button", name="Allow more").click()
-    shows(phone, "You’re in, Zoe.")
-    door.admit(range(SEATS_PER_ADDRESS, PARTY_GUESTS_MAX - 1), "seated")
-    late = ask_for_seat(visit(door.link), "Late")
-    expect(late.get_by_text("All 64 seats for phones are taken, so Anna has")).to_be_visible()
-    assert_accessible(late)
-    host.get_by_role("button", name="Open the hall").click()
-    shows(late, "You’re in, Late.")
-    expect(host.locator(".rules")).to_contain_text("Hall")
-
-
-def test_owners_open_the_hall_and_remove_an_address_at_the_table(
-    visit: Visit, start_app: Callable[[str], App]
-) -> None:
-    anna, ben = start_app("Anna"), start_app("Ben")
-    door = Door(anna)
-    ben.join_lobby("Ben", door.invite)
+    assert_accessible(phone)
+    expect(host.get_by_text("1 phone has joined from 127.0.0.1,")).to_be_visible()
     anna.start_game()
-    door.chain = anna.call("table")["chain"]
-    door.admit(range(SEATS_PER_ADDRESS), "done")
-    host, other = visit(anna.link), visit(ben.link)
-    phone = ask_for_seat(visit(door.link), "Zoe")
+    wait_for_seat(host)
     shows(phone, "Waiting for a seat.")
-    host.get_by_role("button", name="Allow more").wait_for()
-    host.get_by_role("button", name="Allow more").click()
-    phone.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).first.wait_for()
-    door.admit(range(SEATS_PER_ADDRESS, PARTY_GUESTS_MAX - 1), "done")
-    late = ask_for_seat(visit(door.link), "Late")
-    other.get_by_role("button", name="Open the hall").wait_for()
-    other.get_by_role("button", name="Open the hall").click()
-    expect(host.get_by_text("voted to let a whole hall of phones in")).to_be_visible()
-    host.get_by_role("button", name="Agree").click()
-    late.get_by_role("button", name=re.compile(r"^Bet \d+ on Pass")).first.wait_for()
+    press(host, "Allow more")
+    wait_for_seat(phone)
 
-    host.locator("#crowd button").click()
-    expect(host.get_by_text("Shares 127.0.0.1").first).to_be_visible()
+
+def test_host_answers_both_questions_in_the_lobby(show: Open) -> None:
+    office = AddressView(address=OFFICE, names=("Ben", "Cleo"), keys=20, is_asking=True)
+    players = (*LOBBY.players, *(LobbyPlayer(name, "phone") for name in office.names))
+    lobby = replace(LOBBY, players=players, addresses=(office,), asks_for_hall=True)
+    host = show(AppState(stage="lobby", lobby=lobby))
+    host.set_viewport_size(PHONE)
+    expect(host.get_by_text(f"Shares {OFFICE}")).to_have_count(2)
     assert_accessible(host)
-    assert not host.locator(".roster button").evaluate_all(HIDDEN_WITH_FOCUS)
-    assert "127.0.0.1" not in json.dumps(ben.call("table")["view"]["addresses"])
-    host.get_by_role("button", name="Remove all: 127.0.0.1").click()
-    host.locator("#confirm .primary").click()
-    expect(other.get_by_text("and 62 others")).to_be_visible()
-    other.get_by_role("button", name="Agree").click()
-    other.locator("#confirm .primary").click()
-    expect(host.locator(".roster li")).to_have_count(2)
-    assert "removed all phones of your address" in door.ask("Mal")["refused"]
-    host.get_by_role("button", name="Let back in: 127.0.0.1").click()
-    wait_until(lambda: door.ask("Mal")["status"] == "waiting")
+    press(host, "Open the hall")
+    assert take_posted(host) == [["hall/approve", {}]]
+    send_event(host, "app", AppState(stage="lobby", lobby=replace(lobby, asks_for_hall=False)))
+    expect(host.get_by_text(f"20 phones have joined from {OFFICE},")).to_be_visible()
+    press(host, "Allow more")
+    assert take_posted(host) == [["addresses", {"address": OFFICE, "state": "allowed"}]]
 
 
-@pytest.mark.process
-def test_seat_is_no_address_from_which_more_phones_can_join(
-    start_app: Callable[[str], App],
-) -> None:
-    anna = start_app("Anna")
-    door = Door(anna)
-    anna.start_game()
-    door.chain = anna.call("table")["chain"]
-    door.admit(range(SEATS_PER_ADDRESS), "done")
-    keys = keys_of("Guest 0")
-    proof = keys.identity.public_key + keys.sign_link(pass_digest(door.server))
-    assert door.ask("Mal")["held"]
-    reply = door.ask("Mal", proof.hex())
-    assert reply["status"] == "done" or reply["held"], "the request was queued"
+def test_owner_opens_the_hall_and_agrees_to_the_votes_of_another(show: Open) -> None:
+    page = show(replace(FULL_TABLE, asks_for_hall=True))
+    press(page, "Open the hall")
+    assert take_posted(page) == [["hall/approve", {}]]
+    hall = MotionView(kind="open_hall", approvers=(1,), needed=2)
+    send(page, replace(FULL_TABLE, motions=(hall,)))
+    expect(page.get_by_text("voted to let a whole hall of phones in")).to_be_visible()
+    press(page, "Agree")
+    assert take_posted(page) == [["hall/approve", {}]]
+
+    removal = replace(hall, kind="remove_guests", guests="c", names=("Carla", "Dev"), count=64)
+    send(page, replace(FULL_TABLE, motions=(removal,)))
+    expect(page.get_by_text("and 62 others")).to_be_visible()
+    press(page, "Agree")
+    page.locator("#confirm .primary").click()
+    assert take_posted(page) == [["operations", {"op": "remove_guests", "guests": "c"}]]
+
+
+def test_owner_removes_the_phones_of_an_address_and_lets_it_back_in(show: Open) -> None:
+    view = table_of(16, me=0)
+    office = AddressView(address=OFFICE, names=tuple(each.name for each in view.players[1:]))
+    page = show(replace(view, addresses=(office,)))
+    page.set_viewport_size(PHONE)
+    page.locator("#open-players").click()
+    expect(page.get_by_text(f"Shares {OFFICE}")).to_have_count(15)
+    assert_accessible(page)
+    assert not page.locator(".roster button").evaluate_all(HIDDEN_WITH_FOCUS)
+    press(page, f"Remove all: {OFFICE}")
+    page.locator("#confirm .primary").click()
+    assert take_posted(page) == [["addresses", {"address": OFFICE, "state": "blocked"}]]
+    send(page, replace(view, addresses=(AddressView(address=OFFICE, state="blocked"),)))
+    press(page, f"Let back in: {OFFICE}")
+    assert take_posted(page) == [["addresses", {"address": OFFICE, "state": "limited"}]]
