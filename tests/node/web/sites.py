@@ -17,6 +17,8 @@ from node.web.site.export import write_site
 from tests.harness.servers import LOOPBACK, Authority
 from tests.node.tables import INVITE
 
+SHUTDOWN_POLL_SECONDS = 0.02
+
 
 class FileHandler(SimpleHTTPRequestHandler):
     protocol_version = "HTTP/1.1"  # Otherwise each file costs two TLS handshakes.
@@ -38,7 +40,7 @@ def serving_site(authority: Authority, directory: Path) -> Iterator[str]:
         server.socket = context.wrap_socket(
             server.socket, server_side=True, do_handshake_on_connect=False
         )
-        threading.Thread(target=server.serve_forever).start()
+        threading.Thread(target=server.serve_forever, args=(SHUTDOWN_POLL_SECONDS,)).start()
         try:
             yield f"https://{LOOPBACK}:{server.server_port}/craps/"
         finally:

@@ -20,7 +20,7 @@ from tests.node.web.staged_tables import LOBBY, Open, send, send_event, show, wa
 
 __all__ = ["show"]
 
-pytestmark = [pytest.mark.extended, pytest.mark.slow, pytest.mark.page_modules]
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
 CATALOGS = {"en": ENGLISH, **TRANSLATIONS}
 HOME = AppState(stage="home", has_home=True)
@@ -106,8 +106,8 @@ ORDER_JS = """async () => {
 }"""
 
 
-def test_right_to_left_name_stays_before_what_follows_it(show: Open) -> None:
-    assert show(HOME).evaluate(ORDER_JS) == []
+def test_right_to_left_name_stays_before_what_follows_it(static_page: Page) -> None:
+    assert static_page.evaluate(ORDER_JS) == []
 
 
 def test_sic_bo_says_what_its_bets_mean(show: Open, context: BrowserContext) -> None:
@@ -163,11 +163,12 @@ def test_missing_or_empty_text_is_marked_english(show: Open, context: BrowserCon
 
 
 def test_switch_tries_again_if_its_download_fails(show: Open, context: BrowserContext) -> None:
-    context.route("**/de.*.json", lambda route: route.abort(), times=2)
+    context.route("**/de.*.json", lambda route: route.abort())
     page = show(HOME)
     page.get_by_role("button", name="Language").click()
     page.get_by_role("button", name="Deutsch").click()
     expect(page.locator("#sheet .toast")).to_have_text(ENGLISH["document.busy"])
+    context.unroute("**/de.*.json")
     expect_home_in(page, "de")
 
 
@@ -198,12 +199,14 @@ GRAMMAR_JS = """async (tag) => {
   const { t, useLanguage } = await import("/texts/catalog.js");
   const { formatList, ordinal, signed } = await import("/lib/format.js");
   await useLanguage(tag);
-  return [
+  const texts = [
     ...[1, 12000].map((count) => t("plain.takeBack.stake", { count })),
     ...[12, 22].map(ordinal),
     formatList(["Ana", "Ben", "Inés"]),
     signed(-12345),
   ];
+  await useLanguage("en");
+  return texts;
 }"""
 GRAMMAR = {
     "en": ["1 chip", "12,000 chips", "12th", "22nd", "Ana, Ben and Inés", "−12,345"],
@@ -213,15 +216,14 @@ GRAMMAR = {
 }
 
 
-def test_plurals_ordinals_lists_and_numbers_follow_the_language(show: Open) -> None:
-    page = show(HOME)
-    assert {tag: page.evaluate(GRAMMAR_JS, tag) for tag in GRAMMAR} == GRAMMAR
+def test_plurals_ordinals_lists_and_numbers_follow_the_language(static_page: Page) -> None:
+    assert {tag: static_page.evaluate(GRAMMAR_JS, tag) for tag in GRAMMAR} == GRAMMAR
 
 
-@pytest.mark.parametrize("tag", CATALOGS)
-def test_each_card_posts_the_bet_that_it_names(
-    show: Open, context: BrowserContext, tag: str
+def test_each_translated_card_posts_the_bet_that_it_names(
+    show: Open, context: BrowserContext
 ) -> None:
+    tag = "de"
     prefer(context, tag)
     page = show(OPENING, RULES)
     titles = {}

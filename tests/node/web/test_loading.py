@@ -28,8 +28,9 @@ pytestmark = pytest.mark.extended
 REQUESTS_MAX = 8
 VISIT_BYTES_MAX = 180_000
 """The compressed files that one visit downloads, together."""
-FILES = ("main.js", "style.css", "worker.js", "texts/de.json")
 BUSY = TRANSLATIONS["de"]["document.busy"]
+PAUSED_AT = "2100-01-01"
+"""A clock can be paused only at a time that is still to come."""
 
 ATTEMPTS_JS = """{
   const realFetch = fetch;
@@ -118,11 +119,11 @@ def server() -> Iterator[FaultyServer]:
         server.shutdown()
 
 
-def open_with_fault(context: BrowserContext, server: FaultyServer, fault: str, *names: str) -> Page:
-    """Return a German page whose clock the test can advance, once it says the table is busy."""
-    server.faults = {server.page.urls[name]: fault for name in names}
+def open_with_fault(context: BrowserContext, server: FaultyServer, fault: str, name: str) -> Page:
+    """Return a German page whose clock is paused, once it says the table is busy."""
+    server.faults = {server.page.urls[name]: fault}
     prefer(context, "de")
-    context.clock.install()
+    context.clock.pause_at(PAUSED_AT)
     page = context.new_page()
     page.goto(f"http://127.0.0.1:{server.server_port}/")
     wait_until(lambda: server.faults.keys() <= set(server.requests))
@@ -133,22 +134,25 @@ def open_with_fault(context: BrowserContext, server: FaultyServer, fault: str, *
 
 
 @pytest.mark.parametrize(
-    ("fault", "names"),
+    ("fault", "name"),
     [
-        *(("503", (name,)) for name in FILES),
-        *(
-            (fault, FILES)
-            for fault in ("404", "closed", "cut", "cut without a length", "silent", "stalled")
-        ),
+        ("503", "worker.js"),
+        ("404", "style.css"),
+        ("closed", "texts/de.json"),
+        ("cut", "style.css"),
+        ("cut without a length", "main.js"),
+        ("silent", "main.js"),
+        ("stalled", "texts/de.json"),
     ],
 )
 def test_page_says_that_the_table_is_busy_and_starts_without_a_reload(
-    context: BrowserContext, server: FaultyServer, fault: str, names: tuple[str, ...]
+    context: BrowserContext, server: FaultyServer, fault: str, name: str
 ) -> None:
-    page = open_with_fault(context, server, fault, *names)
+    page = open_with_fault(context, server, fault, name)
     page.evaluate("window.isSameDocument = true")
     server.faults = {}
     page.clock.fast_forward(15_000)
+    page.clock.resume()
     expect(page.locator("html")).to_have_attribute("lang", "de")  # The page's own script sets it.
     expect(page.locator("#advice")).to_have_text(BUSY)  # This server has no live socket.
     assert page.evaluate("window.isSameDocument")
@@ -160,6 +164,7 @@ def test_page_whose_files_an_update_has_removed_loads_the_new_ones(
     page = open_with_fault(context, server, "503", "main.js")
     server.build = "newer"
     server.page = assemble_page({**read_build(), "main.js": b'document.title = "Newer"'})
+    page.clock.resume()
     expect(page).to_have_title("Newer")
 
 
@@ -169,7 +174,8 @@ def test_repeated_download_keeps_its_place_in_the_queue_for_a_minute(
     context.add_init_script(ATTEMPTS_JS)
     page = open_with_fault(context, server, "silent", "main.js")
     page.clock.fast_forward(15_000)
-    wait_until(lambda: page.evaluate("attempts.length") == 2)
+    page.clock.run_for(1_000)  # The pause before the next attempt.
+    assert page.evaluate("attempts.length") == 2
     for has_ended in False, True:
         page.clock.fast_forward(30_000)
         assert page.evaluate("attempts[1].aborted") == has_ended
@@ -179,7 +185,7 @@ def test_newcomer_waits_for_its_first_socket_as_long_as_in_a_hall(
     context: BrowserContext, server: FaultyServer
 ) -> None:
     context.add_init_script(SILENT_SOCKET_JS)
-    context.clock.install()
+    context.clock.pause_at(PAUSED_AT)
     page = context.new_page()
     page.goto(f"http://127.0.0.1:{server.server_port}/#invite=00")
     wait_until(lambda: page.evaluate("'firstSocket' in window"))

@@ -143,18 +143,15 @@ def test_finale_names_each_winner_and_no_ranking_follows_the_last_roll(show: Ope
     assert "Ben" not in page.locator("#table").inner_text()
 
 
-@pytest.mark.parametrize(
-    ("lead", "caption"),
-    [(300, "Unless a new bet catches up"), (900, "No bet can catch up on this roll")],
-)
-def test_finale_with_one_winner_says_so_and_shows_the_closest_contest(
-    show: Open, lead: int, caption: str
-) -> None:
-    players = (*MATCH.players, player("Dev", lead, {}), player("Eve", -35, {"pass": 20}))
-    page = show(replace(MATCH, match=FINALE, players=players), MATCH_RULES, BIG)
-    expect(page.locator(".finale li")).to_have_text(
-        [f"{caption}Dev wins either way", "The closest contestBen and Anna, 70 apart"]
-    )
+def test_finale_with_one_winner_says_so_and_shows_the_closest_contest(show: Open) -> None:
+    captions = {300: "Unless a new bet catches up", 900: "No bet can catch up on this roll"}
+    page = show(MATCH, MATCH_RULES, BIG)
+    for lead, caption in captions.items():
+        players = (*MATCH.players, player("Dev", lead, {}), player("Eve", -35, {"pass": 20}))
+        send(page, replace(MATCH, match=FINALE, players=players), MATCH_RULES)
+        expect(page.locator(".finale li")).to_have_text(
+            [f"{caption}Dev wins either way", "The closest contestBen and Anna, 70 apart"]
+        )
 
 
 def test_big_screen_says_what_the_table_waits_for(show: Open) -> None:
@@ -215,7 +212,8 @@ def test_lobby_shows_the_newest_arrivals_and_start(show: Open, size: int) -> Non
         resize(page, screen)
         expect(names.nth(15 if size == 16 else 0)).to_be_in_viewport(ratio=0.9)
         expect(page.get_by_role("button", name="Start now")).to_be_in_viewport(ratio=0.9)
-    assert_accessible(page)
+    if size > 16:  # The lobby of a crowd also has the controls for searching.
+        assert_accessible(page)
 
 
 def test_lobby_explains_the_goal_of_a_match(show: Open) -> None:

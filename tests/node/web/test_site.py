@@ -22,9 +22,10 @@ from node.web.site.export import write_site
 from node.web.static_files import build_id
 from tests.english import english
 from tests.harness.servers import LOOPBACK, Authority, Server
+from tests.node.processes import wait_until
 from tests.node.tables import INVITE
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import running_app
+from tests.node.web.apps import UNTIMED_RULES, running_app
 from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat, phone
@@ -34,6 +35,12 @@ from tests.node.web.sites import dead_link, serving_site, site
 __all__ = ["phone", "site"]
 
 pytestmark = pytest.mark.extended
+
+RECORD_TOASTS_JS = """(toast) => {
+  window.toasts = [];
+  new MutationObserver(() => toasts.push(toast.textContent)).observe(toast, { childList: true });
+}"""
+"""Lists the messages in `toasts`, because each one replaces the one before it."""
 
 
 def test_site_is_written_beside_other_files_and_never_over_them(tmp_path: Path) -> None:
@@ -75,25 +82,19 @@ def test_page_runs_no_foreign_script_and_does_not_connect_in_a_frame(
     expect(heading).to_be_visible()
 
 
-def test_site_with_other_rules_says_who_has_to_update(
+def test_phone_is_told_who_has_to_update_and_needs_an_approval_with_an_old_link(
     phone: Page, site: str, mosquitto: Server, tmp_path: Path
 ) -> None:
     (index,) = (tmp_path / "www").rglob("v1/index.html")
     page = index.read_text()
     with running_app(tmp_path / "Anna", "--relay", mosquitto.url, "--site", site) as anna:
-        link = anna.open_lobby(internet=True)["lobby"]["link"]
+        link = anna.open_lobby(internet=True, rules=UNTIMED_RULES)["lobby"]["link"]
         for step, text in (1, "The host needs to update"), (-1, "out of date"), (0, "Take a seat"):
             other = index.with_name(f"{step}.html")
             other.write_text(page.replace(build_id(), f"{RULES_VERSION + step}-other"))
             phone.goto(link.replace("/#", f"/{other.name}#"))
             phone.get_by_text(text).first.wait_for()
 
-
-def test_phone_with_an_old_link_waits_for_an_approval(
-    phone: Page, site: str, mosquitto: Server, tmp_path: Path
-) -> None:
-    with running_app(tmp_path / "Anna", "--relay", mosquitto.url, "--site", site) as anna:
-        link = anna.open_lobby(internet=True)["lobby"]["link"]
         anna.call("invite/reset", {})
         phone.goto(link)
         phone.get_by_text(f"This page comes from {urlsplit(site).netloc}").wait_for()
@@ -113,8 +114,7 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
         options = ("--relay", mosquitto.url, "--site", site)
         anna = stack.enter_context(running_app(tmp_path / "Anna", *options))
         assert LOOPBACK in english(anna.call("app/rules")["internet_notice"])
-        rules = {"betting_min_ms": "200", "betting_max_ms": "300000"}  # No roll without a tap.
-        link = anna.open_lobby(internet=True, rules=rules)["lobby"]["link"]
+        link = anna.open_lobby(internet=True, rules=UNTIMED_RULES)["lobby"]["link"]
         phone.goto(link)
         shows(ask_for_seat(phone, "Ben"), "You’re in, Ben.")
         names = ("Carl", "Dora", "Emil")
@@ -144,9 +144,10 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
             shows(tab, "Join Emil’s table.")
 
         phone.bring_to_front()
+        phone.locator("body > .toast").evaluate(RECORD_TOASTS_JS)
         anna.kill()
         phone.locator("#bet-field").click()  # This bet must be applied exactly once.
-        phone.locator(".toast", has_text="Anna’s computer went offline").wait_for()
+        wait_until(lambda: "Anna’s computer went offline" in "".join(phone.evaluate("toasts")))
         final = re.compile(r"^my-chip p[0-7]( striped)?$")
         expect(phone.locator("#bet-field .my-chip")).to_have_class(final)
         phone.goto(f"{site}v1/")  # As from an icon that has lost the fragment.

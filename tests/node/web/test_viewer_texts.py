@@ -45,7 +45,7 @@ def sentences_about_anna() -> Iterator[tuple[TableView, str, str, str]]:
 
 
 @pytest.mark.parametrize("language", sorted(CATALOGS))
-def test_match_addresses_the_viewer_and_never_names_them(
+def test_match_addresses_the_viewer_without_their_name_and_fits_the_smallest_phone(
     show: Open, context: BrowserContext, language: str
 ) -> None:
     prefer(context, language)
@@ -55,14 +55,7 @@ def test_match_addresses_the_viewer_and_never_names_them(
         text = catalog[f"{key}.me"].replace("{{n}}", n).replace("{{name}}", "Ben")
         expect(page.locator(selector)).to_have_text(text)
         assert "Anna" not in page.locator("#table").inner_text()
-
-
-@pytest.mark.parametrize("language", sorted(CATALOGS))
-def test_sentences_to_the_viewer_fit_the_smallest_phone(
-    show: Open, context: BrowserContext, language: str
-) -> None:
-    prefer(context, language)
-    page = show(OPENING, RULES)
+    send(page, OPENING, RULES)
     page.set_viewport_size(SHORTEST)
     for view, _, key, _ in sentences_about_anna():
         send(page, view, RULES)
