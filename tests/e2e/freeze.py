@@ -9,11 +9,14 @@ from playwright.sync_api import Page, expect, sync_playwright
 
 from node import __version__
 from node.group.roster import load_roster
+from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
+from node.storage.files import write_file
 from node.storage.keystore import load_keys
 from tests.e2e.rooms import PHONE, TIMEOUT_MS, on_loopback
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
-from tests.node.processes import ROOT
+from tests.harness.ports import free_ports
+from tests.node.processes import ROOT, read_files
 from tests.node.web.apps import UNTIMED_RULES, App, State, roll_once, running_app
 from tests.node.web.phones import ask_for_seat
 from tests.node.web.playing import place_first_bet
@@ -65,6 +68,13 @@ def lasting_facts(root: Path, standings: State) -> State:
         "stacks": {row["name"]: row["stack"] for row in standings["game"]["players"]},
         "nets": {row["name"]: row["net"] for row in standings["history"]["players"]},
     }
+
+
+def thaw(frozen: Path, root: Path) -> None:
+    """Copy a frozen directory to `root`, and give it a port for guests."""
+    for path, content in read_files(frozen).items():
+        write_file(root / path.relative_to(frozen), content, replace=False)  # Git loses the mode.
+    update_app_settings(DataDir(root), guest_port=free_ports(1)[0])
 
 
 def freeze(target: Path, phone: Page) -> None:

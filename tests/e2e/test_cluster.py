@@ -1,9 +1,10 @@
-"""Four unattended servers behind one name, as processes (PROTOCOL 15.9)."""
+"""Four unattended servers behind one name, run by their commands (PROTOCOL 15.9).
 
-import secrets
-from collections.abc import Iterator
-from contextlib import ExitStack
-from pathlib import Path
+`tests/node/web/test_balancer.py` runs them as processes behind a real proxy.
+"""
+
+from collections import defaultdict
+from typing import NoReturn
 
 import pytest
 import trio
@@ -14,220 +15,273 @@ from node.control.requests import DecideAddress, LetBack, RemovePlayer, ResetInv
 from node.game.operations import SetPaused
 from node.storage.player import unlock_keys
 from node.storage.table_file import load_table
-from tests.harness.crowd_phones import Guest
-from tests.harness.unattended import (
-    NO_COUNTDOWN,
-    SHORT_MATCH,
-    Cluster,
-    play_to_the_end,
-    take_seat,
-    unattended_server,
+from node.views.table import TableView
+from tests.e2e.visitors import guest_address, read_secret, visit
+from tests.harness.ports import free_ports, on_host_of
+from tests.harness.unattended import SHORT_MATCH
+from tests.node.simulated_commands import (
+    POLL_SECONDS,
+    TIMEOUT_SECONDS,
+    Command,
+    Computers,
+    computers,
+    read_invite,
 )
-from tests.node.clusters import call, views, wait_for_votes
-from tests.node.processes import TIMEOUT_SECONDS, run_checked, wait_until
+from transport.broker.session import BrokerError
 
-pytestmark = [pytest.mark.process, pytest.mark.extended]
+__all__ = ["computers"]
+
+pytestmark = pytest.mark.slow
 
 URL = "https://127.0.0.1:9"
 """No proxy listens there. The phones use each node's own port."""
-ALL = range(4)
-WAITS_MS = NO_COUNTDOWN | {"unattended.EMPTY_MS": 3_600_000}
-"""No game is abandoned while a slow machine restarts a node."""
+ALL = "A", "B", "C", "D"
+"""The nodes, of which the first is the host."""
+
+
+class Cluster:
+    """The nodes of one operator.
+
+    Attributes:
+        code: The secret in the link that the host has last printed at its start.
+        invite: The host's invite for further nodes.
+    """
+
+    def __init__(self, computers: Computers) -> None:
+        self.computers, self.stop, self.view = computers, computers.stop, computers.view
+        self.code = self.invite = ""
+        self._health_ports = defaultdict[str, int](lambda: free_ports(1)[0])
+
+    def command(self, name: str, *arguments: str, secret: str = "s") -> Command:
+        """Start a node whose cluster secret repeats the letter `secret`."""
+        (secret_file := self.computers.root / f"secret-{secret}").write_text(32 * secret)
+        return self.computers.start(
+            name, *arguments, "--unattended", "--public-url", URL,
+            "--cluster-secret", str(secret_file), "--metrics", str(self._health_ports[name]),
+        )  # fmt: skip
+
+    async def start(self, name: str, *options: str, secret: str = "s") -> str:
+        """Start a node with its usual command, and return the secret in the link that it prints."""
+        if name != "A":
+            return await read_secret(self.command(name, "join", self.invite, secret=secret))
+        host = self.command(name, "host", *SHORT_MATCH, *options)
+        self.code, self.invite = await read_secret(host), await read_invite(host)
+        return self.code
+
+    async def visit(self, name: str, number: int, *, finishes: bool = False) -> Json:
+        return await visit(self.computers, name, self.code, number, finishes=finishes)
+
+    async def end_game(self, *names: str) -> str:
+        """End the game at the first of these nodes. Return its id once all show the podium."""
+        await self.computers.type(names[0], "end game")
+        (chain,) = {(await self.view(name, lambda view: view.ended)).chain for name in names}
+        return chain
+
+    async def health(self, name: str) -> str:
+        """Return a node's verdict, which is "healthy" or a problem."""
+        with on_host_of(self.computers.port(name)):
+            stream = await trio.open_tcp_stream("127.0.0.1", self._health_ports[name])
+        async with stream:
+            await stream.send_all(
+                b"GET /health HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n"
+            )
+            return b"".join([data async for data in stream]).decode().splitlines()[-1]
+
+    async def wait_for_health(self, name: str, text: str) -> None:
+        with trio.move_on_after(TIMEOUT_SECONDS):
+            while text not in await self.health(name):  # noqa: ASYNC110
+                await trio.sleep(POLL_SECONDS)
+        assert text in await self.health(name)
+
+    async def wait_for_votes(self, *names: str) -> None:
+        """Wait until these nodes are healthy validators of one table, and know it of each other."""
+
+        def all_vote(view: TableView) -> bool:
+            voters = {*view.voters} - {*view.offline}
+            return {f"{name} (table)" for name in names} <= voters
+
+        with trio.fail_after(TIMEOUT_SECONDS):
+            while len({(await self.view(name, all_vote)).chain for name in names}) > 1:  # noqa: ASYNC110
+                await trio.sleep(POLL_SECONDS)
+        for name in names:
+            await self.wait_for_health(name, "healthy")
+
+    async def accepts(self, name: str, code: str) -> bool:
+        address = guest_address(self.computers, name)
+        with on_host_of(self.computers.port(name)):
+            try:
+                await Browser().fetch(address, "GET", f"app?invite={code}")
+            except RefusedError as error:
+                if error.code != "status 403":
+                    raise
+                return False
+        return True
+
+    async def next_code(self, name: str) -> str:
+        return await read_secret(self.computers.nodes[name])
+
+
+@pytest.fixture(autouse=True)
+def _without_tls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fail each check of the public address, because a TLS handshake needs a real thread."""
+
+    async def refuse(_url: object) -> NoReturn:
+        await trio.lowlevel.checkpoint()
+        raise BrokerError("it refused the connection")
+
+    monkeypatch.setattr("node.web.guests.public_check.dial_broker", refuse)
 
 
 @pytest.fixture
-def cluster(tmp_path: Path) -> Iterator[Cluster]:
-    with ExitStack() as stack:
-        nodes = Cluster(stack, tmp_path, URL, waits_ms=WAITS_MS)
-        for number in ALL:
-            nodes.start(number)
-        wait_for_votes(nodes, *ALL)
-        yield nodes
+async def cluster(computers: Computers, monkeypatch: pytest.MonkeyPatch) -> Cluster:
+    monkeypatch.setattr("node.group.auto_start.COUNTDOWN_MS", 1_000)
+    nodes = Cluster(computers)
+    assert len({await nodes.start(name) for name in ALL}) == 1
+    await nodes.wait_for_votes(*ALL)
+    return nodes
 
 
-def as_visitor(
-    cluster: Cluster, node: int, number: int, *, finishes: bool = True, source: str = "127.0.0.1"
-) -> Json:
-    """Take a seat at one node with the host's link, and return the view of that moment."""
-
-    async def come_and_go() -> Json:
-        guest = Guest(number, (cluster.nodes[node].code[0], cluster.nodes[0].code[1]), source)
-        with trio.fail_after(TIMEOUT_SECONDS):
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(guest.phone.run)
-                view = await take_seat(guest)
-                if finishes:
-                    await play_to_the_end(guest)
-                nursery.cancel_scope.cancel()
-        return view
-
-    return trio.run(come_and_go)
-
-
-def accepts(cluster: Cluster, node: int, code: str) -> bool:
-    try:
-        trio.run(Browser().fetch, cluster.nodes[node].code[0], "GET", f"app?invite={code}")
-    except RefusedError as error:
-        if error.code != "status 403":
-            raise
-        return False
-    return True
-
-
-def test_matches_go_on_without_the_host_which_gets_its_vote_back(cluster: Cluster) -> None:
-    assert len({server.code[1] for server in cluster.nodes.values()}) == 1
-    first = as_visitor(cluster, 0, 1, finishes=False)
-    cluster.kill(0)
-    assert as_visitor(cluster, 1, 1)["chain"] == first["chain"]
-    second, third = as_visitor(cluster, 2, 3), as_visitor(cluster, 3, 4)
+async def test_matches_go_on_without_the_host_which_gets_its_vote_back(cluster: Cluster) -> None:
+    first = await cluster.visit("A", 1)
+    await cluster.stop("A")
+    assert (await cluster.visit("B", 1, finishes=True))["chain"] == first["chain"]
+    second = await cluster.visit("C", 2)
+    await cluster.end_game("C", "B", "D")
+    third = await cluster.visit("D", 3)
     assert len({view["chain"] for view in (first, second, third)}) == 3
     assert third["has_one_operator"]
-    cluster.start(0, "--name", "Sunday")
-    wait_for_votes(cluster, *ALL)
-    as_visitor(cluster, 0, 5)
-    wait_until(lambda: [view.ended for view in views(cluster, *ALL)] == [True] * 4)
-    cluster.kill(0)
-    assert as_visitor(cluster, 1, 6, finishes=False)["table"] == "Sunday"
+    await cluster.start("A", "--name", "Sunday")
+    await cluster.wait_for_votes(*ALL)
+    await cluster.end_game(*ALL)
+    await cluster.stop("A")
+    assert (await cluster.visit("B", 4))["table"] == "Sunday"
 
 
-def test_no_match_starts_without_a_quorum_and_the_nodes_say_so(cluster: Cluster) -> None:
-    first = as_visitor(cluster, 1, 1)
-    wait_until(lambda: [view.ended for view in views(cluster, *ALL)] == [True] * 4)
-    cluster.kill(0)
-    cluster.kill(1)
-    wait_until(lambda: all("quorum" in cluster.health(number) for number in (2, 3)))
-    for view in views(cluster, 2, 3):
-        assert (view.chain, view.next_game.phone_start) == (first["chain"], None)
-    cluster.start(1)
-    assert as_visitor(cluster, 2, 2, finishes=False)["chain"] != first["chain"]
-    wait_for_votes(cluster, 1, 2, 3)
+async def test_no_match_starts_without_a_quorum_and_the_nodes_say_so(cluster: Cluster) -> None:
+    first = await cluster.end_game(*ALL)
+    await cluster.stop("A", "B")
+    for name in "C", "D":
+        await cluster.wait_for_health(name, "quorum")
+        view = await cluster.view(name)
+        assert (view.chain, view.next_game.phone_start) == (first, None)
+    await cluster.start("B")
+    assert (await cluster.visit("C", 1))["chain"] != first
+    await cluster.wait_for_votes("B", "C", "D")
 
 
-def test_returning_node_makes_up_for_one_of_the_three_that_have_gone_on(cluster: Cluster) -> None:
-    as_visitor(cluster, 1, 1)
-    cluster.kill(3)
-    last = as_visitor(cluster, 1, 2)
-    wait_until(lambda: [view.ended for view in views(cluster, 0, 1, 2)] == [True] * 3)
-    cluster.kill(0)
-    cluster.start(3)
-    wait_for_votes(cluster, 1, 2, 3)
-    assert as_visitor(cluster, 3, 3, finishes=False)["chain"] != last["chain"]
-
-
-def test_founder_that_crashed_before_it_stored_the_table_completes_its_quorum(
+async def test_returning_node_makes_up_for_one_of_the_three_that_have_gone_on(
     cluster: Cluster,
 ) -> None:
-    as_visitor(cluster, 1, 1)
-    wait_until(lambda: [view.ended for view in views(cluster, *ALL)] == [True] * 4)
+    await cluster.end_game(*ALL)
+    await cluster.stop("D")
+    await cluster.visit("B", 1)
+    last = await cluster.end_game("B", "A", "C")
+    await cluster.stop("A")
+    await cluster.start("D")
+    await cluster.wait_for_votes("B", "C", "D")
+    assert (await cluster.visit("D", 2))["chain"] != last
+
+
+async def test_founder_that_crashed_before_it_stored_the_table_completes_its_quorum(
+    cluster: Cluster, computers: Computers
+) -> None:
+    await cluster.end_game(*ALL)
     # The lowest key drafts the table, and the others get it from there.
-    victim = max(ALL, key=lambda n: unlock_keys(cluster.data_dir(n)).identity.public_key)
-    killed, *others = (number for number in ALL if number != victim)
-    (tables := cluster.data_dir(victim).tables_root).rename(aside := tables.with_name("aside"))
+    victim = max(ALL, key=lambda name: unlock_keys(computers.data_dir(name)).identity.public_key)
+    stopped, *others = (name for name in ALL if name != victim)
+    (tables := computers.data_dir(victim).tables_root).rename(aside := tables.with_name("aside"))
     tables.touch()
-    second = as_visitor(cluster, others[0], 2, finishes=False)
-    cluster.kill(victim)
-    cluster.kill(killed)
+    second = await cluster.visit(others[0], 1)
+    await cluster.stop(victim, stopped)
     tables.unlink()
     aside.rename(tables)
-    cluster.start(victim)
-    wait_for_votes(cluster, victim, *others)
-    assert as_visitor(cluster, victim, 3, finishes=False)["chain"] == second["chain"]
+    await cluster.start(victim)
+    await cluster.wait_for_votes(victim, *others)
+    assert (await cluster.visit(victim, 2))["chain"] == second["chain"]
 
 
-def test_further_node_takes_over_the_rules_with_the_hosts_command(
-    cluster: Cluster, tmp_path: Path
+async def test_further_node_takes_over_the_rules_with_the_hosts_command(
+    cluster: Cluster, computers: Computers
 ) -> None:
-    as_visitor(cluster, 1, 1)
-    wait_until(lambda: [view.ended for view in views(cluster, *ALL)] == [True] * 4)
-    cluster.kill(0)
-    cluster.kill(1)
-    group = load_table(cluster.data_dir(1).require_current().table).descriptor.group
-    options = "--public-url", URL, "--cluster-secret", str(cluster.secret), "--group", group.hex()
-    listen = f"127.0.0.1:{cluster.link_port(1)}"
-    host = *SHORT_MATCH, "--name", "Monday"
-    with unattended_server(tmp_path / "Node1", *options, "--listen", listen, *host):
-        assert as_visitor(cluster, 2, 2, finishes=False)["table"] == "Monday"
+    await cluster.end_game(*ALL)
+    await cluster.stop("A", "B")
+    group = load_table(computers.data_dir("B").require_current().table).descriptor.group
+    cluster.command("B", "host", *SHORT_MATCH, "--name", "Monday", "--group", group.hex())
+    assert (await cluster.visit("C", 1))["table"] == "Monday"
 
 
-def test_pause_by_a_validator_that_is_not_enrolled_does_not_keep_an_empty_game(
-    tmp_path: Path,
+async def test_pause_by_a_validator_that_is_not_enrolled_does_not_keep_an_empty_game(
+    cluster: Cluster, computers: Computers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    (other := tmp_path / "other-secret").write_text(secrets.token_hex(32))
-    with ExitStack() as stack:
-        cluster = Cluster(stack, tmp_path, URL, waits_ms=(waits_ms := dict(WAITS_MS)))
-        for number in ALL:
-            cluster.start(number)
-        wait_for_votes(cluster, *ALL)
-        cluster.start(3, "--cluster-secret", str(other))
-        call(cluster, 3, Submit((SetPaused(1),)))
-        wait_until(lambda: [view.paused for view in views(cluster, 0)] == [True])
-        waits_ms["unattended.EMPTY_MS"] = 500
-        cluster.start(0)
-        wait_until(lambda: [view.ended for view in views(cluster, 1)] == [True])
+    await cluster.stop("D")
+    await cluster.start("D", secret="x")
+    await computers.call("D", Submit((SetPaused(1),)))
+    await cluster.view("B", lambda view: view.paused)
+    monkeypatch.setattr("node.group.unattended.EMPTY_MS", 2_000)
+    await cluster.view("B", lambda view: view.ended)
 
 
-def test_host_that_knows_no_other_node_is_unhealthy(tmp_path: Path) -> None:
-    with ExitStack() as stack:
-        cluster = Cluster(stack, tmp_path, URL)
-        link = cluster.start(0).link
-        as_visitor(cluster, 0, 1)
-        assert "quorum" in cluster.health(0)
-        cluster.kill(0)
-        (decisions,) = cluster.data_dir(0).results.glob("*.cluster")
-        decisions.unlink()
-        assert cluster.start(0).link == link
-        cluster.start(1)
-        wait_for_votes(cluster, 0, 1)
+async def test_host_that_knows_no_other_node_is_unhealthy(computers: Computers) -> None:
+    cluster = Cluster(computers)
+    code = await cluster.start("A")
+    await cluster.visit("A", 1)
+    await cluster.wait_for_health("A", "quorum")
+    await cluster.stop("A")
+    (decisions,) = computers.data_dir("A").results.glob("*.cluster")
+    decisions.unlink()
+    assert await cluster.start("A") == code
+    await cluster.start("B")
+    await cluster.wait_for_votes("A", "B")
 
 
-def test_decisions_at_one_node_take_effect_at_all_also_at_one_that_was_down(
-    cluster: Cluster,
+def removed(view: TableView) -> list[str]:
+    return [player.name for player in view.players if player.removed]
+
+
+async def test_decisions_at_one_node_take_effect_at_all_also_at_one_that_was_down(
+    cluster: Cluster, computers: Computers
 ) -> None:
-    def removed(number: int) -> list[str]:
-        return [p.name for view in views(cluster, number) for p in view.players if p.removed]
-
     for number in 1, 2, 3:
-        as_visitor(cluster, 1, number, finishes=False)
+        await cluster.visit("B", number)
+    old = cluster.code
+    await cluster.view("C", lambda view: [len(each.names) for each in view.addresses] == [3])
+    await cluster.stop("A")
+    await computers.call("C", RemovePlayer("Guest 1"))
     # Without a proxy's header, all phones have one address.
-    wait_until(lambda: [len(a.names) for v in views(cluster, 2) for a in v.addresses] == [3])
-    old = cluster.nodes[0].code[1]
-    cluster.kill(0)
-    call(cluster, 2, RemovePlayer("Guest 1"))
-    wait_until(lambda: removed(3) == ["Guest 1"])
-    (address,) = views(cluster, 3)[0].addresses
-    call(cluster, 3, DecideAddress(address.address, "blocked"))
-    wait_until(lambda: len(removed(2)) == 3)
-    call(cluster, 3, ResetInvite())
-    (new,) = {cluster.nodes[number].next_secret() for number in (1, 2, 3)}
-    cluster.start(0)
-    wait_for_votes(cluster, *ALL)
-    wait_until(lambda: accepts(cluster, 0, new))  # Decisions follow the proof of the secret.
-    for number in ALL:
-        assert (accepts(cluster, number, old), accepts(cluster, number, new)) == (False, True)
-    for view in views(cluster, *ALL):
+    (address,) = (await cluster.view("D", lambda view: removed(view) == ["Guest 1"])).addresses
+    await computers.call("D", DecideAddress(address.address, "blocked"))
+    await cluster.view("C", lambda view: len(removed(view)) == 3)
+    await computers.call("D", ResetInvite())
+    (new,) = {await cluster.next_code(name) for name in ALL[1:]}
+    if await cluster.start("A") == old:  # Decisions follow the proof of the secret.
+        assert await cluster.next_code("A") == new
+    await cluster.wait_for_votes(*ALL)
+    for name in ALL:
+        assert (await cluster.accepts(name, old), await cluster.accepts(name, new)) == (False, True)
+        view = await cluster.view(name)
         assert (view.removed_names, view.addresses[0].state) == (("Guest 1",), "blocked")
-    call(cluster, 0, LetBack("Guest 1"))
-    wait_until(lambda: [view.removed_names for view in views(cluster, *ALL)] == [()] * 4)
+    await computers.call("A", LetBack("Guest 1"))
+    for name in ALL:
+        await cluster.view(name, lambda view: not view.removed_names)
 
 
-def test_validator_that_only_claims_the_name_shares_nothing_and_loses_its_place(
-    cluster: Cluster, tmp_path: Path
+async def test_validator_that_only_claims_the_name_shares_nothing_and_loses_its_place(
+    cluster: Cluster, computers: Computers
 ) -> None:
-    (other := tmp_path / "other-secret").write_text(secrets.token_hex(32))
-    cluster.start(3, "--cluster-secret", str(other))
-    wait_until(lambda: [view.offline for view in views(cluster, 0, 3)] == [(), ()])
-    call(cluster, 3, ResetInvite())
-    forged = cluster.nodes[3].next_secret()
-    as_visitor(cluster, 0, 1)
-    next_game = as_visitor(cluster, 1, 2, finishes=False)
-    assert "Node3 (table)" not in {player["name"] for player in next_game["players"].values()}
-    call(cluster, 1, ResetInvite())
-    new = cluster.nodes[0].next_secret()
-    assert not any(accepts(cluster, number, forged) for number in ALL[:3])
-    assert (accepts(cluster, 3, new), accepts(cluster, 3, forged)) == (False, True)
-    assert "quorum" in cluster.health(3)
-    _, errors = run_checked(
-        "join", cluster.invite, "--unattended", "--data", tmp_path / "stranger",
-        "--public-url", URL, "--cluster-secret", other, "--listen", "127.0.0.1:0", code=1,
-    )  # fmt: skip
-    assert "this node is not enrolled" in errors
+    await cluster.stop("D")
+    await cluster.start("D", secret="x")
+    for name in "A", "D":
+        await cluster.view(name, lambda view: not view.offline)
+    await computers.call("D", ResetInvite())
+    forged = await cluster.next_code("D")
+    await cluster.end_game(*ALL)
+    next_game = await cluster.visit("B", 1)
+    names = {player["name"] for player in next_game["players"].values()}
+    assert names == {"A (table)", "B (table)", "C (table)", "Guest 1"}
+    await computers.call("B", ResetInvite())
+    new = await cluster.next_code("A")
+    await cluster.wait_for_health("D", "quorum")
+    assert [await cluster.accepts(name, forged) for name in ALL] == [False, False, False, True]
+    assert [await cluster.accepts(name, new) for name in ALL] == [True, True, True, False]
+    stranger = cluster.command("Stranger", "join", cluster.invite, secret="x")
+    assert "this node is not enrolled" in await stranger.wait(code=1)

@@ -48,7 +48,7 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
         carla = nodes.processes.pop("carla")
         carla.terminate()
         carla.communicate(timeout=TIMEOUT_SECONDS)
-        nodes.wait_for("anna", lambda view: view.quorum_shortfall)
+        nodes.wait_for("anna", lambda view: view.next_game.dealers == ("anna", "ben"))
         with nodes.type_in_background("anna", "continue") as proposal:
             proposal.communicate(timeout=TIMEOUT_SECONDS)
         new = nodes.wait_for("ben", lambda v: v.chain != old.chain and not v.quorum_shortfall)

@@ -1,12 +1,15 @@
-"""`continue` and `new game` with node processes, and everything that must outlive the move."""
+"""`continue` and `new game` by commands, and everything that must outlive the move."""
 
 import json
+import re
+import shutil
 import urllib.error
 import urllib.request
 
 import pytest
 import trio
 
+from node.control.requests import GetDiagnosis, GetStandings
 from node.game.registry import CHECKING_EDGES
 from node.group.table_place import GAME_IS_LIVE
 from node.network.interfaces import local_addresses
@@ -16,18 +19,22 @@ from node.system import IS_WINDOWS
 from node.texts import as_clause
 from node.views.table import TableView
 from tests.english import english
-from tests.node.node_processes import NodeProcesses, nodes, read_until, roll_if_dealt, type_line
-from tests.node.processes import (
-    TIMEOUT_SECONDS,
-    fetch_view,
-    run_checked,
-    start,
-    wait_until,
+from tests.node.node_processes import (
+    UNTIMED,
+    NodeProcesses,
+    nodes,
+    read_until,
+    roll_if_dealt,
+    type_line,
 )
+from tests.node.processes import TIMEOUT_SECONDS, fetch_view, start, wait_until
+from tests.node.simulated_commands import Computers, computers, is_live
 
-__all__ = ["nodes"]
+__all__ = ["computers", "nodes"]
 
-pytestmark = pytest.mark.process
+
+DEALING_SECONDS = 3
+"""After the first bet, the validators need less than this to prepare the dice."""
 
 
 def fetch(url: str, token: str = "", body: object = None) -> bytes:
@@ -46,11 +53,12 @@ def stacks(view: TableView) -> dict[str, int]:
     return {player.name: player.bought_in for player in view.players}
 
 
+@pytest.mark.process
 @pytest.mark.smoke
 def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     nodes: NodeProcesses,
 ) -> None:
-    nodes.open_table(["anna", "ben", "carla"], "--rule", "betting_min_ms=0", bot=())
+    nodes.open_table(["anna", "ben", "carla"], *UNTIMED)
     for name in ("anna", "ben"):
         nodes.processes[name].terminate()
         nodes.processes[name].communicate()
@@ -61,7 +69,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     metrics = read_until(anna.stderr, r"http://127\S+/metrics")[0]
     page, token = read_until(anna.stdout, r"http://127\S+")[0].split("/#")
     data_dir = DataDir(nodes.data_dir("anna"))
-    old = nodes.wait_for("anna", lambda view: not view.quorum_shortfall)
+    old = nodes.wait_for("anna", is_live)
     assert as_clause(GAME_IS_LIVE) in nodes.type("anna", "continue", code=1)
 
     with start("play", "--data", nodes.data_dir("anna")) as terminal:
@@ -69,6 +77,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         nodes.wait_for("ben", lambda view: view.layout == 30)
         nodes.processes["carla"].kill()
         read_until(terminal.stdout, "carla is offline")
+        nodes.wait_for("anna", lambda view: view.next_game.dealers == ("anna", "ben"))
         type_line(terminal, "continue")
         read_until(terminal.stdout, r"2 of 3 players vote")
         type_line(terminal, "field 10")
@@ -105,51 +114,125 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     assert len(data_dir.tables()) == 3
 
 
-def test_script_must_agree_again_after_the_others_have_left_out_a_player(
-    nodes: NodeProcesses,
-) -> None:
-    nodes.open_table(["anna", "ben", "carla"], bot=())
-    for name in ("anna", "ben"):
-        nodes.type(name, "end game")
-    for name in ("anna", "ben"):
-        old = nodes.wait_for(name, lambda view: len(view.next_game.computers) == 3)
-    with nodes.type_in_background("anna", "continue") as waiting:
-        nodes.wait_for("anna", lambda view: view.next_game.has_agreed)
-        assert nodes.type("ben", "continue").startswith("Waiting for carla to agree.")
-        waiting.communicate(timeout=TIMEOUT_SECONDS)
-    nodes.wait_for("anna", lambda view: view.next_game.waiting_for == ("carla",))
-    with nodes.type_in_background("anna", "start") as waiting:
-        view = nodes.wait_for("ben", lambda view: view.next_game.must_confirm)
-        assert "anna wants to play without carla." in english(view.next_game.notes)
-        assert nodes.type("ben", "continue") == "The next game has started."
-        waiting.communicate(timeout=TIMEOUT_SECONDS)
-    assert waiting.returncode == 0
-    assert {*stacks(nodes.wait_for("ben", lambda view: view.chain != old.chain))} == {"anna", "ben"}
-
-
-def test_new_game_command_says_that_unusual_rules_are_being_checked(
-    nodes: NodeProcesses,
-) -> None:
-    nodes.open_table(["anna"], bot=())
+@pytest.mark.process
+def test_new_game_command_says_that_unusual_rules_are_being_checked(nodes: NodeProcesses) -> None:
+    nodes.open_table(["anna"])
     nodes.type("anna", "end game")
     nodes.wait_for("anna", lambda view: view.ended)
-    data_dir = nodes.data_dir("anna")
-    output, _ = run_checked("play", "--data", data_dir, stdin_text="new game field_2=3\n")
-    assert str(CHECKING_EDGES) in output
+    with start("play", "--data", nodes.data_dir("anna")) as terminal:
+        type_line(terminal, "new game field_2=3")
+        read_until(terminal.stdout, re.escape(str(CHECKING_EDGES)))
+        terminal.kill()  # The check takes seconds.
 
 
-def test_script_never_agrees_to_rules_that_another_player_proposes(
-    nodes: NodeProcesses,
+@pytest.mark.slow
+async def test_script_must_agree_again_after_the_others_have_left_out_a_player(
+    computers: Computers,
 ) -> None:
-    nodes.open_table(["anna", "ben"], bot=())
-    assert "(1 of 2 approvals)" in nodes.type("anna", "end game")
-    assert nodes.type("ben", "end game") == "The game is over."
-    nodes.wait_for("anna", lambda view: view.ended)
-    with nodes.type_in_background("anna", "new game buy_in=500") as proposal:
-        old = nodes.wait_for("ben", lambda view: view.next_game.terms)
-        with nodes.type_in_background("ben", "continue") as answer:
-            answer.communicate(timeout=TIMEOUT_SECONDS)
-        assert nodes.wait_for("ben", bool).chain == old.chain
-        assert nodes.type("ben", "new game buy_in=500") == "The next game has started."
-        proposal.communicate(timeout=TIMEOUT_SECONDS)
-    assert stacks(nodes.wait_for("ben", bool)) == {"anna": 500, "ben": 500}
+    await computers.open_table(["anna", "ben", "carla"])
+    for name in "anna", "ben":
+        await computers.type(name, "end game")
+    for name in "anna", "ben":
+        old = await computers.view(name, lambda view: len(view.next_game.computers) == 3)
+    waiting = computers.begin_typing("anna", "continue")
+    await computers.view("anna", lambda view: view.next_game.has_agreed)
+    assert (await computers.type("ben", "continue")).startswith("Waiting for carla to agree.")
+    await waiting.wait()
+    await computers.view("anna", lambda view: view.next_game.waiting_for == ("carla",))
+    waiting = computers.begin_typing("anna", "start")
+    view = await computers.view("ben", lambda view: view.next_game.must_confirm)
+    assert "anna wants to play without carla." in english(view.next_game.notes)
+    assert await computers.type("ben", "continue") == "The next game has started."
+    await waiting.wait()
+    new = await computers.view("ben", lambda view: view.chain != old.chain)
+    assert {*stacks(new)} == {"anna", "ben"}
+
+
+@pytest.mark.slow
+async def test_script_never_agrees_to_rules_that_another_player_proposes(
+    computers: Computers,
+) -> None:
+    await computers.open_table(["anna", "ben"])
+    assert "(1 of 2 approvals)" in await computers.type("anna", "end game")
+    assert await computers.type("ben", "end game") == "The game is over."
+    await computers.view("anna", lambda view: len(view.next_game.computers) == 2)
+    proposal = computers.begin_typing("anna", "new game buy_in=500")
+    old = await computers.view("ben", lambda view: view.next_game.terms)
+    # Each now proposes another game, and their keys decide whose command fails.
+    await computers.begin_typing("ben", "continue").finish()
+    assert (await computers.view("ben")).chain == old.chain
+    assert await computers.type("ben", "new game buy_in=500") == "The next game has started."
+    await proposal.finish()
+    assert stacks(await computers.view("ben")) == {"anna": 500, "ben": 500}
+
+
+@pytest.mark.slow
+async def test_absent_computer_rejoins_with_its_stack_votes_and_has_the_same_standings(
+    computers: Computers,
+) -> None:
+    await computers.open_table(names := ["anna", "ben", "carla"], *UNTIMED)
+    # Whatever the dice show, the field bet moves her stack by more than the pass bet can.
+    for line in "sit", "field 300", "pass 10":
+        await computers.type("carla", line)
+    await trio.sleep(DEALING_SECONDS)
+    await computers.type("carla", "roll")
+    for name in names:
+        old = await computers.view(name, lambda view: view.rolls == 1)
+    await computers.stop("carla")
+    await computers.view("anna", lambda view: view.next_game.dealers == ("anna", "ben"))
+    proposal = computers.begin_typing("anna", "continue")
+    await computers.view("ben", lambda view: view.next_game.offer)
+    await computers.type("ben", "continue")
+    await proposal.wait()
+    new = await computers.view("anna", lambda view: view.chain != old.chain and view.me >= 0)
+    assert len(new.voters) == 2
+
+    computers.start("carla", "run")
+    offer = "anna and ben continued without you"
+    offered = await computers.view("carla", lambda view: offer in str(view.offer_text))
+    await computers.type("carla", "continue")
+    for name in names:
+        await computers.view(name, lambda view: len(view.voters) == 3 and view.chain == new.chain)
+    view = await computers.view("carla")
+    assert view.own.stack == offered.own.stack != view.own.bought_in == 1_000
+
+    anna, *others = [(await computers.call(name, GetStandings())).history for name in names]
+    assert others == [anna, anna]
+    nets = {player.name: player.net for player in anna.players}
+    assert nets["anna"] == nets["ben"] == 0 != nets["carla"]
+
+
+@pytest.mark.slow
+async def test_table_with_two_restored_computers_says_why_and_continues_with_those_who_agree(
+    computers: Computers,
+) -> None:
+    await computers.open_table(["anna", "ben", "carla", "dev"])
+    old = await computers.view("anna")
+    await computers.stop("carla", "dev")
+    for name in "carla", "dev":
+        root = computers.data_dir(name).root
+        shutil.copytree(root.rename(root.with_suffix(".original")), root)
+        computers.start(name, "run")
+    await computers.view("anna", lambda view: not view.offline)
+    computers.begin_typing("anna", "sit")
+    for name, reason in (
+        ("anna", "report a restored or copied data directory"),
+        ("carla", "cannot vote until it has checked with 3 other voting nodes"),
+    ):
+        with trio.fail_after(TIMEOUT_SECONDS):
+            while reason not in (await computers.call(name, GetDiagnosis()))["player"]:  # noqa: ASYNC110
+                await trio.sleep(1)
+    for name in "anna", "ben", "carla":
+        await computers.view(
+            name, lambda view: view.next_game.is_possible and len(view.next_game.computers) == 4
+        )
+        computers.begin_typing(name, "continue")
+    await computers.view("anna", lambda view: view.next_game.waiting_for == ("dev",))
+    computers.begin_typing("anna", "start")
+    for name in "ben", "carla":
+        await computers.view(name, lambda view: view.next_game.must_confirm)
+        computers.begin_typing(name, "continue")
+    for name in "anna", "ben", "carla":
+        new = await computers.view(name, lambda view: view.chain != old.chain and view.own.votes)
+        assert {*new.voters} == {"anna", "ben", "carla"}
+    assert (await computers.view("dev")).chain == old.chain

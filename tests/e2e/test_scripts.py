@@ -1,65 +1,65 @@
 """Scripts drive a running node with `play -c`, or with commands from a pipe."""
 
 import re
-from pathlib import Path
 
 import pytest
 
 from node.network.invite import parse_invite
-from tests.node.node_processes import NodeProcesses, nodes
-from tests.node.processes import TIMEOUT_SECONDS, new_data_dir, read_files, run_checked
+from tests.node.node_processes import UNTIMED, NodeProcesses, nodes
+from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked
+from tests.node.simulated_commands import Computers, computers, read_invite
 
-__all__ = ["nodes"]
-
-pytestmark = pytest.mark.process
-UNTIMED = ("--rule", "betting_min_ms=0", "--rule", "betting_max_ms=600000")
+__all__ = ["computers", "nodes"]
 
 
-def test_command_never_starts_a_node(nodes: NodeProcesses, tmp_path: Path) -> None:
-    nodes.open_table(["anna"], bot=())
-    nodes.stop()
-    for path in (nodes.data_dir("anna"), new_data_dir(tmp_path / "ben")):
-        before = read_files(path)
-        assert run_checked("play", "-c", "sit", "--data", path, code=1) == (
-            "", f"bitcraps: no node is running in {path}: start one with `host`, `join` or `run`\n"
-        )  # fmt: skip
+@pytest.mark.slow
+async def test_command_never_starts_a_node(computers: Computers) -> None:
+    await computers.open_table(["anna"])
+    await computers.stop("anna")
+    for name in "anna", "ben":
+        before = read_files(path := computers.data_dir(name).root)
+        assert await computers.type(name, "sit", code=1) == (
+            f"bitcraps: no node is running in {path}: start one with `host`, `join` or `run`"
+        )
         assert read_files(path) == before
 
 
-def test_script_opens_a_lobby_plays_a_roll_and_leaves(nodes: NodeProcesses) -> None:
-    host = nodes.start("anna", "host", *UNTIMED, "--rule", "max_sessions=2")
-    assert host.stdout is not None
-    invite = host.stdout.readline().strip()
-    assert nodes.type("anna", "invite") == invite
-    assert parse_invite(nodes.type("anna", "invite reset")) != parse_invite(invite)
-    assert {*nodes.type("anna", "invite qr")} <= {*"█▀▄ \n"}
-    assert "has not started yet: type `start`" in nodes.type("anna", "sit", code=1)
-    assert "nobody is waiting" in nodes.type("anna", "admit ben", code=1)
-    assert nodes.type("anna", "start") == "The game has started with anna."
+@pytest.mark.slow
+async def test_script_opens_a_lobby_plays_a_roll_and_leaves(computers: Computers) -> None:
+    async def answer(line: str, code: int = 0) -> str:
+        return await computers.type("anna", line, code)
 
-    lines = ("-c", "sit", "-c", "pass 10", "-c", "pass 99999", "-c", "field 5")
-    output, errors = run_checked("play", *lines, "--data", nodes.data_dir("anna"), code=1)
-    assert output == "you take a seat\nyou bet pass 10\n"
-    assert errors == "bitcraps: 100,009 chips on pass: the maximum is 500\n"
-    assert nodes.wait_for("anna", bool).layout == 10
-    assert nodes.type("anna", "open").startswith("anna opened session 1")
-    assert nodes.type("anna", "sit 1") == "Place a bet, then type `roll`."
-    assert re.fullmatch(
-        r"1  \d \d  = \d+ +(anna: pass .*|no bet decided)", nodes.type("anna", "roll")
-    )
-    for line in ("dance 5", "help dance", "quit", "invite rest", "guests on", "sit"):
-        assert nodes.type("anna", line, code=1).count("\n") == 0
-    assert "session 0: anna" in nodes.type("anna", "games")
-    assert nodes.type("anna", "leave table").startswith("The game is over")
-    assert host.wait(TIMEOUT_SECONDS) == 0
+    host = computers.start("anna", "host", *UNTIMED, "--rule", "max_sessions=2")
+    invite = await read_invite(host)
+    assert await answer("invite") == invite
+    assert parse_invite(await answer("invite reset")) != parse_invite(invite)
+    assert {*await answer("invite qr")} <= {*"█▀▄ \n"}
+    assert "has not started yet: type `start`" in await answer("sit", code=1)
+    assert "nobody is waiting" in await answer("admit ben", code=1)
+    assert await answer("start") == "The game has started with anna."
+
+    lines = "-c", "sit", "-c", "pass 10", "-c", "pass 99999", "-c", "field 5"
+    script = computers.command("anna", "play", *lines)
+    assert await script.wait(code=1) == "bitcraps: 100,009 chips on pass: the maximum is 500"
+    assert script.output == "you take a seat\nyou bet pass 10\n"
+    assert (await computers.view("anna")).layout == 10
+    assert (await answer("open")).startswith("anna opened session 1")
+    assert await answer("sit 1") == "Place a bet, then type `roll`."
+    assert re.fullmatch(r"1  \d \d  = \d+ +(anna: pass .*|no bet decided)", await answer("roll"))
+    for line in "dance 5", "help dance", "quit", "invite rest", "guests on", "sit":
+        assert "\n" not in await answer(line, code=1)
+    assert "session 0: anna" in await answer("games")
+    assert (await answer("leave table")).startswith("The game is over")
+    await host.wait()
 
 
+@pytest.mark.process
 @pytest.mark.parametrize("is_running", [True, False])
 def test_piped_commands_go_on_after_a_refusal_and_then_exit_with_1(
     nodes: NodeProcesses,
     is_running: bool,
 ) -> None:
-    nodes.open_table(["anna"], *UNTIMED, bot=())
+    nodes.open_table(["anna"], *UNTIMED)
     if not is_running:
         nodes.stop()
     play = ("play", "--data", nodes.data_dir("anna"))

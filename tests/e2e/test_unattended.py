@@ -1,7 +1,7 @@
-"""`bitcraps host --unattended` as a process: restarts at each stage, new options, a moved disk."""
+"""`bitcraps host --unattended`: restarts at each stage, new options, a moved disk."""
 
-import json
 import shutil
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -9,44 +9,30 @@ import trio
 from msgspec.structs import replace
 
 from netsim.tiers.node.browser import Json
+from node.control.requests import GetStandings
 from node.game.params import decode_params
 from node.results.result_store import ResultStore
 from node.results.served_games import make_room
 from node.settings.new_table import TableRequest, table_settings
-from node.storage.app_settings import update_app_settings
-from node.storage.config import DataDir
-from node.storage.files import write_file
+from node.storage.config import DataDir, write_config
 from node.storage.table_file import load_table, params_of
-from tests.e2e.freeze import FROZEN
-from tests.harness.crowd_phones import Guest
-from tests.harness.ports import free_ports
-from tests.harness.unattended import (
-    SHORT_MATCH,
-    UnattendedServer,
-    play_to_the_end,
-    take_seat,
-    unattended_server,
-)
-from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked
+from tests.e2e.freeze import FROZEN, thaw
+from tests.e2e.visitors import come_and_go, read_secret, visit
+from tests.harness.ports import free_address
+from tests.harness.unattended import SHORT_MATCH, unattended_server
+from tests.node.processes import read_files, run_checked
+from tests.node.simulated_commands import Computers, computers
 
-pytestmark = pytest.mark.process
+__all__ = ["computers"]
+
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
 
-def as_visitor(server: UnattendedServer, number: int, *, finishes: bool = False) -> Json:
-    """Take a seat, and return the view of that moment. With `finishes`, play the match too."""
-
-    async def come_and_go() -> Json:
-        guest = Guest(number, server.code, "127.0.0.1")
-        with trio.fail_after(TIMEOUT_SECONDS):
-            async with trio.open_nursery() as nursery:
-                nursery.start_soon(guest.phone.run)
-                view = await take_seat(guest)
-                if finishes:
-                    await play_to_the_end(guest)
-                nursery.cancel_scope.cancel()
-        return view
-
-    return trio.run(come_and_go)
+async def serve(computers: Computers, *options: str, name: str = "Club") -> str:
+    """Start a server or restart it, and return the secret in its link."""
+    if name in computers.nodes:
+        await computers.stop(name)
+    return await read_secret(computers.start(name, "host", "--unattended", *options))
 
 
 def stack_of(view: Json) -> int:
@@ -54,104 +40,99 @@ def stack_of(view: Json) -> int:
     return chips
 
 
-@pytest.mark.slow
-def test_link_outlasts_a_kill_at_each_stage_and_new_options_apply_from_the_next_match(
-    tmp_path: Path,
+@pytest.mark.process
+def test_link_and_match_outlast_a_kill(tmp_path: Path) -> None:
+    links, chains = set(), set()
+    with unattended_server(root := tmp_path / "server", *SHORT_MATCH) as in_lobby:
+        links.add(in_lobby.link)
+    for number in 1, 2:
+        with unattended_server(root, *SHORT_MATCH) as server:
+            links.add(server.link)
+            chains.add(trio.run(come_and_go, server.code, number)["chain"])
+    assert (len(links), len(chains)) == (1, 1)
+
+
+async def test_link_outlasts_a_restart_and_new_options_apply_from_the_next_match(
+    computers: Computers,
 ) -> None:
-    root, richer = tmp_path / "server", (*SHORT_MATCH, "--buy-in", "2000", "--name", "Rich")
-    with unattended_server(root, *SHORT_MATCH) as in_lobby:
-        pass
-    with unattended_server(root, *SHORT_MATCH) as in_match:
-        first = as_visitor(in_match, 1)
-    with unattended_server(root, *richer) as resumed:
-        second = as_visitor(resumed, 2, finishes=True)
-        third = as_visitor(resumed, 3, finishes=True)
-    with unattended_server(root, *SHORT_MATCH) as after_podium:
-        fourth = as_visitor(after_podium, 4)
-    assert in_lobby.link == in_match.link == resumed.link == after_podium.link
+    code = await serve(computers, *SHORT_MATCH)
+    as_visitor = partial(visit, computers, "Club", code)
+    first = await as_visitor(1)
+    assert await serve(computers, *SHORT_MATCH, "--buy-in", "2000", "--name", "Rich") == code
+    second, third = await as_visitor(2, finishes=True), await as_visitor(3, finishes=True)
+    assert await serve(computers, *SHORT_MATCH) == code
+    fourth = await as_visitor(4)
     assert first["chain"] == second["chain"]
-    views = second, third, fourth
-    assert [(view["table"], stack_of(view)) for view in views] == [
+    assert [(view["table"], stack_of(view)) for view in (second, third, fourth)] == [
         ("Club's table", 1_000),
         ("Rich", 2_000),
         ("Club's table", 1_000),
     ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("has_ended", [False, True])
-def test_server_on_a_copy_of_its_directory_starts_another_game(
-    tmp_path: Path, has_ended: bool
+async def test_server_on_a_copy_of_its_directory_starts_another_game(
+    computers: Computers, tmp_path: Path, has_ended: bool
 ) -> None:
-    with unattended_server(tmp_path / "old", *SHORT_MATCH) as old:
-        stuck = as_visitor(old, 1, finishes=has_ended)
-    shutil.copytree(
-        tmp_path / "old", tmp_path / "new", ignore=lambda path, names: _sockets(Path(path), names)
-    )
-    with unattended_server(tmp_path / "new", *SHORT_MATCH) as new:
-        assert as_visitor(new, 2, finishes=True)["chain"] != stuck["chain"]
-    assert new.link == old.link
+    code = await serve(computers, *SHORT_MATCH)
+    stuck = await visit(computers, "Club", code, 1, finishes=has_ended)
+    await computers.stop("Club")
+    shutil.copytree(tmp_path / "Club", tmp_path / "copy")
+    assert await serve(computers, *SHORT_MATCH, name="copy") == code
+    assert (await visit(computers, "copy", code, 2, finishes=True))["chain"] != stuck["chain"]
 
 
-@pytest.mark.slow
-def test_chosen_group_keeps_its_name(tmp_path: Path) -> None:
-    root = tmp_path / "server"
-    with unattended_server(root, *SHORT_MATCH, "--name", "Friday") as server:
-        as_visitor(server, 1, finishes=True)
-    group = load_table(DataDir(root).require_current().table).descriptor.group
-    with unattended_server(root, *SHORT_MATCH, "--group", group.hex()) as server:
-        assert as_visitor(server, 2)["table"] == "Friday"
+async def test_chosen_group_keeps_its_name(computers: Computers) -> None:
+    code = await serve(computers, *SHORT_MATCH, "--name", "Friday")
+    await visit(computers, "Club", code, 1, finishes=True)
+    group = load_table(computers.data_dir("Club").require_current().table).descriptor.group
+    await serve(computers, *SHORT_MATCH, "--group", group.hex())
+    assert (await visit(computers, "Club", code, 2))["table"] == "Friday"
 
 
-def _sockets(directory: Path, names: list[str]) -> list[str]:
-    return [name for name in names if (directory / name).is_socket()]
-
-
-@pytest.mark.slow
-def test_server_whose_disk_was_full_drops_its_games_and_serves_the_same_link(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+async def test_server_whose_disk_was_full_drops_its_games_and_serves_the_same_link(
+    computers: Computers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    data_dir = DataDir(root := tmp_path / "server")
-    with unattended_server(root, *SHORT_MATCH) as old:
-        as_visitor(old, 1, finishes=True)
-        stuck = as_visitor(old, 2)
-    monkeypatch.setattr("node.results.served_games.ROOM_BYTES_MIN", 1 << 62)
-    make_room(data_dir)
+    code, data_dir = await serve(computers, *SHORT_MATCH), computers.data_dir("Club")
+    as_visitor = partial(visit, computers, "Club", code)
+    await as_visitor(1, finishes=True)
+    stuck = await as_visitor(2)
+    await computers.stop("Club")
+    with monkeypatch.context() as patch:
+        patch.setattr("node.results.served_games.ROOM_BYTES_MIN", 1 << 62)
+        make_room(data_dir)
     assert data_dir.table_ids() == [bytes.fromhex(stuck["chain"])]
-    with unattended_server(root, *SHORT_MATCH) as new:
-        assert as_visitor(new, 3, finishes=True)["chain"] != stuck["chain"]
-    assert new.link == old.link
-    output, _ = run_checked("standings", "--json", "--data", root)
-    assert [player["name"] for player in json.loads(output)["history"]["players"]] == ["Guest 3"]
+    assert await serve(computers, *SHORT_MATCH) == code
+    assert (await as_visitor(3, finishes=True))["chain"] != stuck["chain"]
+    report = await computers.call("Club", GetStandings())
+    assert [player.name for player in report.history.players] == ["Guest 3"]
 
 
-@pytest.mark.slow
-def test_server_changes_no_game_that_an_earlier_release_has_stored(tmp_path: Path) -> None:
-    data_dir = DataDir(root := tmp_path / "server")
-    for path, content in read_files(FROZEN / "0.5.0").items():
-        write_file(root / path.relative_to(FROZEN / "0.5.0"), content, replace=False)
-    update_app_settings(data_dir, guest_port=free_ports(1)[0])
+async def test_server_changes_no_game_that_an_earlier_release_has_stored(
+    computers: Computers, tmp_path: Path
+) -> None:
+    data_dir = DataDir(root := tmp_path / "Club")
+    thaw(FROZEN / "0.5.0", root)
+    write_config(data_dir, "Anna", str(free_address()))
     tables, (group,) = data_dir.table_ids(), ResultStore(data_dir.results, b"").groups()
     files = {path: path.read_bytes() for path in data_dir.results.glob("*.result")}
     files |= read_files(data_dir.tables_root)
-    options = "--keep-games", "1", "--group", group.hex()
-    with unattended_server(root, *SHORT_MATCH, *options) as server:
-        last = [as_visitor(server, number, finishes=True) for number in range(2)][-1]
+    code = await serve(computers, *SHORT_MATCH, "--keep-games", "1", "--group", group.hex())
+    await visit(computers, "Club", code, 1, finishes=True)
+    last = await visit(computers, "Club", code, 2, finishes=True)
     assert {*data_dir.table_ids()} == {*tables, bytes.fromhex(last["chain"])}
     assert [path for path, content in files.items() if path.read_bytes() != content] == []
 
 
-@pytest.mark.slow
-def test_preset_has_the_rules_of_the_apps_form(tmp_path: Path) -> None:
-    with unattended_server(
-        tmp_path / "server", "--preset", "crapless", "--rule=minutes=5"
-    ) as server:
-        as_visitor(server, 1)
-    table = load_table(DataDir(tmp_path / "server").require_current().table)
+async def test_preset_has_the_rules_of_the_apps_form(computers: Computers) -> None:
+    code = await serve(computers, "--preset", "crapless", "--rule=minutes=5")
+    await visit(computers, "Club", code, 1)
+    table = load_table(computers.data_dir("Club").require_current().table)
     _, expected = table_settings(TableRequest("Club", preset="crapless"))
     assert params_of(table) == replace(decode_params(expected), minutes=5)
 
 
+@pytest.mark.process
 @pytest.mark.parametrize(
     ("options", "advice"),
     [

@@ -18,9 +18,7 @@ from typing_extensions import override
 
 from node.app.servers import OTHER_VERSION
 from node.results.result_store import ResultStore
-from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
-from node.storage.files import write_file
 from node.web.static_files import served_page
 from tests.e2e.freeze import (
     EXPECTED_FILE,
@@ -30,10 +28,10 @@ from tests.e2e.freeze import (
     lasting_facts,
     play_two_games,
     start_game,
+    thaw,
 )
 from tests.e2e.rooms import LAPTOP, Player, Room, join_from_phone, on_loopback, room
 from tests.english import english
-from tests.harness.ports import free_ports
 from tests.node.processes import ROOT, messages, read_files, run_checked, usage_error, wait_until
 from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, State, roll_once, running_app
 from tests.node.web.playing import place_first_bet
@@ -176,13 +174,12 @@ def return_to_lobby(room: Room, link: str, storage: dict[str, str]) -> Player:
 
 def restore(frozen: Path, root: Path) -> State:
     """Copy a frozen directory to `root`, check what is read from it, and return those facts."""
-    for path, content in read_files(frozen).items():
+    for content in read_files(frozen).values():
         assert not any(os.fsencode(p) + b"/" in content for p in (ROOT, tempfile.gettempdir()))
-        write_file(root / path.relative_to(frozen), content, replace=False)  # Git loses the mode.
+    thaw(frozen, root)
     expected: State = json.loads((frozen / EXPECTED_FILE).read_bytes())
     output, errors = run_checked("standings", "--json", "--data", root)
     assert (errors, lasting_facts(root, json.loads(output))) == ("", expected)
-    update_app_settings(DataDir(root), guest_port=free_ports(1)[0])
     return expected
 
 

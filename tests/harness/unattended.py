@@ -121,10 +121,6 @@ class Cluster:
         """Return the loopback port of a node's `/health`."""
         return self._ports[number][0]
 
-    def link_port(self, number: int) -> int:
-        """Return the loopback port at which the other nodes reach a node."""
-        return self._ports[number][1]
-
     @property
     def invite(self) -> str:
         """The invite in the host's log, once it is there."""

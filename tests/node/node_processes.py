@@ -1,6 +1,5 @@
 """Node processes that host and join tables, and what a player reads and types at them."""
 
-import json
 import re
 import threading
 import time
@@ -17,6 +16,11 @@ from node.storage.config import DataDir
 from node.views.table import TableView
 from tests.node.processes import TIMEOUT_SECONDS, Process, new_data_dir, run, run_checked, start
 
+UNTIMED = (
+    "--rule", "betting_min_ms=0", "--rule", "betting_max_ms=3600000", "--rule", "absent_ms=3600000",
+)  # fmt: skip
+"""The shooter may roll at once, and no timer rolls the dice or takes a seat away."""
+
 
 class NodeProcesses:
     """The node processes of one test, by player name. The `nodes` fixture kills them afterwards."""
@@ -24,7 +28,6 @@ class NodeProcesses:
     def __init__(self, root: Path) -> None:
         self.root = root
         self.processes: dict[str, Process] = {}
-        self.commands: dict[str, tuple[str, ...]] = {}
 
     def data_dir(self, name: str) -> Path:
         path = self.root / name
@@ -32,22 +35,18 @@ class NodeProcesses:
 
     def start(self, name: str, *argv: str) -> Process:
         process = start(*argv, "--data", self.data_dir(name), "--exit-on-eof")
-        self.processes[name], self.commands[name] = process, argv
+        self.processes[name] = process
         return process
 
-    def open_table(self, names: list[str], *argv: str, bot: tuple[str, ...]) -> None:
+    def open_table(self, names: list[str], *argv: str) -> None:
         """Start a table that the first player hosts and the others join, and wait for all."""
         first, *others = names
-        if bot:  # A stopped bot is never ready, and does not roll.
-            argv += ("--rule", "betting_min_ms=2000", "--rule", "betting_max_ms=4000")
-        host = self.start(
-            first, "host", "--name", "friday", "--seats", str(len(names)), *argv, *bot
-        )
+        host = self.start(first, "host", "--name", "friday", "--seats", str(len(names)), *argv)
         assert host.stdout is not None
         # A one-seat table prints no invite.
         invite = host.stdout.readline().strip() if others else ""
         for name in others:
-            self.start(name, "join", invite, *bot)
+            self.start(name, "join", invite)
         for name in names:
             self.wait_for(name, lambda view: view.me >= 0)
 
@@ -103,11 +102,6 @@ def nodes(tmp_path: Path) -> Iterator[NodeProcesses]:
     for process in processes.processes.values():
         process.kill()
         process.communicate()
-
-
-def linked(nodes: NodeProcesses, name: str, other: str) -> bool:
-    status = json.loads(nodes.cli(name, "status", "--json"))
-    return any(peer["name"] == other and peer["up"] for peer in status["live"]["peers"])
 
 
 def read_until(stream: Any, pattern: str) -> re.Match[str]:

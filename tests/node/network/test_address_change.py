@@ -8,13 +8,13 @@ import trio
 from node.game.params import GameParams, encode_params
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir, write_config
-from tests.harness.ports import free_ports
-from tests.node.node_processes import NodeProcesses, linked, nodes
+from tests.harness.ports import free_address, free_ports
 from tests.node.nodes import run_node, until
+from tests.node.simulated_commands import Computers, computers, is_live
 from tests.node.tables import HOST, make_table
 from transport.base import Address
 
-__all__ = ["nodes"]
+__all__ = ["computers"]
 
 TIMEOUT_SECONDS = 60
 
@@ -52,15 +52,15 @@ async def test_two_members_that_change_address_in_turn_reconnect_using_announcem
     await run_until_connected(0, 0)
 
 
-@pytest.mark.process
-def test_members_that_all_changed_address_at_once_reconnect_using_a_new_invite(
-    nodes: NodeProcesses,
+@pytest.mark.slow
+async def test_members_that_all_changed_address_at_once_reconnect_using_a_new_invite(
+    computers: Computers,
 ) -> None:
-    nodes.open_table(["anna", "ben"], bot=())
-    nodes.stop()
-    for name, port in zip(("anna", "ben"), free_ports(2), strict=True):
-        write_config(DataDir(nodes.data_dir(name)), name, f"{HOST}:{port}")
-    nodes.start("anna", "run")
-    nodes.wait_for("anna", lambda view: view.me >= 0)
-    nodes.start("ben", "join", nodes.type("anna", "invite"))
-    nodes.wait_for("ben", lambda _: linked(nodes, "ben", "anna"))
+    await computers.open_table(["anna", "ben"])
+    await computers.stop("anna", "ben")
+    for name in "anna", "ben":
+        write_config(computers.data_dir(name), name, str(free_address()))
+    computers.start("anna", "run")
+    await computers.view("anna", lambda view: view.me >= 0)
+    computers.start("ben", "join", await computers.type("anna", "invite"))
+    await computers.view("ben", is_live)
