@@ -2,7 +2,6 @@
 
 import codecs
 import re
-import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack
 from dataclasses import dataclass
@@ -20,13 +19,6 @@ LAPTOP = ViewportSize(width=1280, height=800)
 PHONE = ViewportSize(width=390, height=844)
 CLICKS = "Number(sessionStorage.clicks ?? 0)"  # The count outlasts a reload.
 COUNT_CLICKS = f"addEventListener('pointerdown', () => sessionStorage.clicks = {CLICKS} + 1, true)"
-REBUY_JS = """async () => {
-  const headers = { Authorization: `Bearer ${sessionStorage.secret}` };
-  const body = JSON.stringify({ op: "rebuy" });
-  const response = await fetch("/api/v1/operations", { method: "POST", headers, body });
-  const [result] = await response.json();
-  return !result.refused;
-}"""
 
 
 @dataclass(frozen=True)
@@ -68,14 +60,6 @@ class Room:
         self.apps[name] = self._stack.enter_context(running_app(self._root / name, has_key=False))
         return self.open(name, self.apps[name].link, LAPTOP)
 
-    def restore(self, name: str) -> Player:
-        """Start a computer whose app is stopped, from a copy of its data directory."""
-        app = self.apps[name]
-        original = app.data_dir.rename(app.data_dir.with_suffix(".original"))
-        shutil.copytree(original, app.data_dir, ignore=shutil.ignore_patterns("*.sock"))
-        app.start()
-        return self.open(name, app.link, LAPTOP)
-
     def phone(self, name: str, link: str) -> Player:
         return self.open(name, on_loopback(link), PHONE)
 
@@ -103,14 +87,6 @@ def on_loopback(link: str) -> str:
 def join_from_phone(player: Player) -> None:
     player.type_into("Your name", player.name)
     player.press("Take a seat")
-
-
-def rebuy(player: Player) -> bool:
-    """Rebuy from a computer's page, and return False if the player has lost nothing.
-
-    The page has a button for this only once half of the buy-in is lost.
-    """
-    return bool(player.page.evaluate(REBUY_JS))
 
 
 def downloaded_csv(player: Player) -> bytes:

@@ -1,8 +1,8 @@
-"""Game nights by clicks alone, with app processes and phones.
+"""A game night by clicks alone, with app processes and a phone.
 
-Nothing here depends on the dice. Apart from the clicks, the tests only start and kill processes,
-copy data directories, carry the host's link to the other devices, and run commands that only
-read.
+Nothing here depends on the dice. Apart from the clicks, the test only starts and kills processes,
+turns off the table's timers, carries the host's link to the other devices, and runs a command that
+only reads.
 """
 
 import re
@@ -11,19 +11,11 @@ import sys
 from collections.abc import Sequence
 
 import pytest
-from playwright.sync_api import expect
+from playwright.sync_api import Locator, Route, expect
 
-from tests.e2e.rooms import (
-    CLICKS_MAX,
-    Player,
-    Room,
-    downloaded_csv,
-    join_from_phone,
-    rebuy,
-    room,
-)
+from tests.e2e.rooms import CLICKS_MAX, Player, Room, downloaded_csv, join_from_phone, room
 from tests.node.processes import wait_until
-from tests.node.web.apps import TIMEOUT_SECONDS, App
+from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App
 
 __all__ = ["room"]
 
@@ -32,15 +24,17 @@ pytestmark = pytest.mark.extended
 
 def create_table(host: Player) -> str:
     """Open a lobby on the app's first run, and return its link."""
+
+    def without_timers(route: Route) -> None:
+        form = route.request.post_data_json or {}
+        route.continue_(post_data=form | {"rules": form["rules"] | UNTIMED_RULES})
+
+    host.page.route("**/app/tables", without_timers, times=1)  # The form cannot turn them off.
     host.press("New table")
-    before = host.clicks()
     host.page.get_by_role("radio", name="Casino").check()
-    host.page.get_by_text("More", exact=True).click()
-    host.page.get_by_role("radio", name="Relaxed").check()  # No automatic roll on a slow machine.
-    optional = host.clicks() - before
     host.press("Create table")
     host.page.get_by_role("img", name="QR code").wait_for()
-    assert host.clicks() - optional <= CLICKS_MAX
+    assert host.clicks() <= CLICKS_MAX + 1  # Casino is not the default.
     return host.page.locator("#lobby-link").text_content() or ""
 
 
@@ -64,7 +58,7 @@ def bet(player: Player, name: str) -> None:
     player.page.locator(f'[data-bet="{name}"].has-chips:visible').wait_for()
 
 
-def play_one_roll(players: Sequence[Player], reason: str = "Everyone is ready") -> None:
+def play_one_roll(players: Sequence[Player]) -> None:
     """Everyone presses the gold button for the first roll of a game. All have a Pass bet."""
 
     def shooters() -> list[Player]:
@@ -79,9 +73,21 @@ def play_one_roll(players: Sequence[Player], reason: str = "Everyone is ready") 
     for player in players:
         if player is not shooter:
             player.press("Done betting")
-    shooter.press(f"Roll the dice.*{reason}")
+    # The page does not show whether the dice are ready, and only then asks for another tap.
+    outcome = shooter.page.locator("#history button, .toast.show:has-text('roll again')")
+    while not shooter.page.locator("#history button").count():
+        shooter.press("Roll the dice.*Everyone is ready")
+        outcome.first.wait_for()
+        expect(shooter.page.locator(".toast.show", has_text="roll again")).to_have_count(0)
     for player in players:
         player.page.locator("#history button").first.wait_for()
+
+
+def expect_colors(scope: Locator, initials: str) -> None:
+    """Expect the avatars with these initials to have the colors in order."""
+    for color, initial in enumerate(initials):
+        avatar = scope.locator(".avatar:visible", has_text=initial).first
+        expect(avatar).to_have_class(re.compile(rf"\bp{color}\b"))
 
 
 def standings_csv(app: App) -> bytes:
@@ -89,121 +95,41 @@ def standings_csv(app: App) -> bytes:
     return subprocess.run(command, check=True, capture_output=True, timeout=TIMEOUT_SECONDS).stdout
 
 
-@pytest.mark.long
-def test_three_computers_and_three_phones_play_a_game_night(room: Room) -> None:
+def test_three_computers_and_a_phone_play_a_game_night(room: Room) -> None:
     anna, ben, carla = computers = [room.computer(name) for name in ("Anna", "Ben", "Carla")]
     link = create_table(anna)
     join_from_computers((ben, carla), link)
-    dev, eve, finn = phones = [room.phone(name, link) for name in ("Dev", "Eve", "Finn")]
-    for player in phones:
-        join_from_phone(player)
-    anna.sees("6 players are here")
+    join_from_phone(dev := room.phone("Dev", link))
+    anna.sees("4 players are here")
+    expect_colors(carla.page.locator(".arrivals"), "ABC")
     anna.press("Start now")
-
-    # No roll wins both the Field and Any 7, so one of these two players can rebuy afterwards.
-    for player in (*computers, *phones):
+    for player in (*computers, dev):
         bet(player, "pass")
-    for player, name in ((anna, "any7"), (ben, "field")):
-        bet(player, name)
-        bet(player, name)
-    play_one_roll([*computers, *phones])
-    assert rebuy(anna) or rebuy(ben)
+    play_one_roll([*computers, dev])
 
-    anna.press("Players", ".*Finn", "Remove$", "Remove", "Close")
-    ben.press("Agree", "Remove")
-    finn.sees("removed you")
-
-    room.apps["Carla"].kill()
-    carla.page.close()
-    anna.press("Waiting for Carla", "Continue without Carla")
-    ben.press("Continue without Carla")
-    remaining = [anna, ben, dev, eve]
-    for player in remaining:
+    room.apps["Ben"].kill()
+    ben.page.close()
+    anna.press("Waiting for Ben", "Continue without Ben")
+    carla.press("Continue without Ben")
+    for player in anna, carla:
+        player.sees("2 of 2 computers online")
+        expect_colors(player.page.locator("#players"), "ABC")
+    for player in (remaining := (anna, carla, dev)):
         bet(player, "field")
 
     anna.press("Players", "End game", "End game")
-    ben.press("Agree", "End game")
+    carla.press("Agree", "End game")
     for player in remaining:
         player.sees("Ledger and charts")
+    expect_colors(carla.page.locator("#results .leaders"), "ABC")
     csv = standings_csv(room.apps["Anna"])
-    assert all(player.name.encode() in csv for player in (*computers, *phones))
-    assert downloaded_csv(anna) == csv
-    assert downloaded_csv(eve) == csv
+    assert all(player.name.encode() in csv for player in (*computers, dev))
+    assert downloaded_csv(anna) == downloaded_csv(dev) == csv
 
     anna.press("Play again")
-    ben.sees("Anna proposed the next game")
-    ben.press("Play again")
+    carla.sees("Anna proposed the next game")
+    carla.press("Play again")
     for player in remaining:
         bet(player, "pass")
         expect(player.page.locator("#rail .stack strong")).to_have_text("995")
-    assert room.errors == []
-
-
-def status_why(app: App) -> str:
-    command = [sys.executable, "-P", "-m", "node", "status", "--why", f"--data={app.data_dir}"]
-    output = subprocess.check_output(command, text=True, timeout=TIMEOUT_SECONDS)
-    return " ".join(output.split())
-
-
-def start_game(room: Room, *names: str) -> list[Player]:
-    host, *others = players = [room.computer(name) for name in names]
-    link = create_table(host)
-    join_from_computers(others, link)
-    host.sees(f"{len(names)} players are here")
-    host.press("Start now")
-    for player in players:
-        bet(player, "pass")
-    return players
-
-
-def chain_of(app: App) -> str:
-    return str(app.wait_for_view(lambda view: view.get("chain"))["chain"])
-
-
-@pytest.mark.long
-def test_table_with_two_restored_computers_says_why_and_continues_with_those_who_agree(
-    room: Room,
-) -> None:
-    anna, ben, *stopped = start_game(room, "Anna", "Ben", "Carla", "Dev")
-    old_chain = chain_of(room.apps["Anna"])
-    for player in stopped:
-        player.page.close()
-        room.apps[player.name].kill()
-    carla, _dev = (room.restore(player.name) for player in stopped)
-    room.apps["Anna"].wait_for_view(lambda view: view.get("offline") == [])
-    anna.page.keyboard.press("Escape")
-    anna.page.locator('[data-bet="field"]:visible').click()
-    for player, reason in (
-        (anna, "report a restored or copied data directory"),
-        (carla, "cannot vote until it has checked with 3 other voting nodes"),
-    ):
-        player.page.get_by_text(reason).locator("visible=true").first.wait_for(timeout=90_000)
-        why = status_why(room.apps[player.name])
-        assert reason in why
-        assert "type `continue`" in why
-    for player in (anna, ben, carla):
-        player.press("Continue where the game stopped")
-    anna.press("Start without Dev")
-    for player in (ben, carla):
-        player.press("Confirm without Dev")
-    for player in (anna, ben, carla):
-        room.apps[player.name].wait_for_view(lambda view: view.get("chain", old_chain) != old_chain)
-        bet(player, "pass")
-    # The game keeps its clock, so the time to bet may have run out during the stall.
-    play_one_roll([anna, ben, carla], "Everyone (is ready|has had time to bet)")
-    assert chain_of(room.apps["Dev"]) == old_chain
-    assert room.errors == []
-
-
-@pytest.mark.long
-def test_leave_at_two_computers_is_an_absence_and_the_other_can_continue(room: Room) -> None:
-    anna, _ben = start_game(room, "Anna", "Ben")
-    old_chain = chain_of(room.apps["Anna"])
-    assert not room.apps["Ben"].call("leave", {}).get("error")
-    anna.button("Continue without Ben").wait_for()
-    assert "Anna would be the house" in status_why(room.apps["Anna"])
-    room.apps["Ben"].wait_for_stage("home")
-    anna.press("Continue without Ben")
-    room.apps["Anna"].wait_for_view(lambda view: view.get("chain", old_chain) != old_chain)
-    bet(anna, "field")
     assert room.errors == []

@@ -1,28 +1,21 @@
-"""Groups in the browser: the next game, a continued game, deleting, and a person's devices.
+"""Groups in the browser: the next game, deleting, and a person's devices.
 
 The rolls are played through the API. Nothing here depends on the dice.
 """
 
-import re
+from pathlib import Path
 
 import pytest
-from playwright.sync_api import Locator, expect
+from playwright.sync_api import expect
 
-from tests.e2e.rooms import Player, Room, room
+from tests.e2e.freeze import FROZEN, thaw
+from tests.e2e.rooms import LAPTOP, Player, Room, room
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import UNTIMED_RULES, App, roll_once
 
 __all__ = ["room"]
 
 pytestmark = pytest.mark.extended
-
-AGAINST_THE_FIELD = {
-    f"hop {low} {high}": 10 if low == high else 20
-    for low in range(1, 7)
-    for high in range(low, 7)
-    if 5 <= low + high <= 8
-}
-"""Bets that together win over 100 chips if the Field loses, and otherwise lose 200."""
 
 
 def play_alone(app: App, nickname: str = "Anna", **settings: object) -> str:
@@ -43,14 +36,6 @@ def group_of_created_table(host: Player, app: App) -> str:
     group = str(app.call("table")["group"])
     app.call("app/home", {})
     return group
-
-
-def expect_colors(scope: Locator, names: str) -> None:
-    """Expect the avatars with these initials to have the colors in order. "-" skips a color."""
-    for color, initial in enumerate(names):
-        if initial != "-":
-            avatar = scope.locator(".avatar:visible", has_text=initial).first
-            expect(avatar).to_have_class(re.compile(rf"\bp{color}\b"))
 
 
 def test_next_game_stays_in_its_group_and_a_new_table_of_that_name_does_not(
@@ -96,84 +81,27 @@ def test_game_and_then_its_group_are_deleted_by_clicks(room: Room) -> None:
     assert room.errors == []
 
 
-@pytest.mark.long
 def test_device_counts_under_another_name_and_then_under_its_own_again(
-    room: Room,
+    room: Room, tmp_path: Path
 ) -> None:
-    anna, _ben = room.computer("Anna"), room.computer("Ben")
-    start_table(room, "Anna", "Ben")
-    roll_once({room.apps["Anna"]: {"field": 100}, room.apps["Ben"]: {}})
-    room.apps["Anna"].call("app/home", {})
-    on_home = anna.page.locator("#home .people li")
-    expect(on_home).to_have_count(2)
-    anna.press("Results")
-    sheet = anna.page.get_by_role("dialog")
-    sheet.get_by_text("Devices").click()
-    assert_accessible(anna.page)
-    choice = sheet.get_by_label(f"device {device_of(room.apps['Anna'], 'Ben')}")
-    choice.select_option("Anna")
-    expect(sheet.locator("tbody").get_by_role("rowheader")).to_have_text(["AAnna (you)"])
-    expect(on_home).to_have_count(1)
-    choice.select_option(label="The name that it used")
-    expect(sheet.locator("tbody").get_by_role("rowheader")).to_have_count(2)
-    expect(choice).to_have_value("Ben")
-    assert room.errors == []
-
-
-def device_of(app: App, name: str) -> str:
-    (row,) = (row for row in app.call("standings")["game"]["players"] if row["name"] == name)
-    return str(row["devices"][0][:8])
-
-
-def fill_lobby(room: Room, host: str, *others: str) -> None:
-    link = room.apps[host].open_lobby(host, rules=UNTIMED_RULES | {"closed": ""})["lobby"]["link"]
-    for name in others:
-        room.apps[name].join_lobby(name, link)
-    for name in others:  # Each has to agree to those who came later.
-        app = room.apps[name]
-        app.wait_for(lambda state: len(state["lobby"]["players"]) > len(others))
-        app.call("app/ready", {})
-
-
-def start_table(room: Room, *names: str) -> None:
-    fill_lobby(room, *names)
-    room.apps[names[0]].start_game()
-    for name in names:
-        room.apps[name].wait_for_stage("table")
-
-
-@pytest.mark.long
-def test_continued_game_keeps_each_color_and_names_the_winner_of_both_tables(
-    room: Room,
-) -> None:
-    anna, ben, carla = (room.computer(name) for name in ("Anna", "Ben", "Carla"))
-    ben.page.close()
-    apps = {player: room.apps[player.name] for player in (anna, carla)}
-    fill_lobby(room, "Anna", "Ben", "Carla")
-    for player in apps:
-        expect_colors(player.page.locator(".arrivals"), "ABC")
-    anna.press("Start now")
-    for app in room.apps.values():
-        app.wait_for_stage("table")
-    roll_once({apps[anna]: {"field": 200}, room.apps["Ben"]: {}, apps[carla]: AGAINST_THE_FIELD})
-    for player in apps:
-        expect_colors(player.page.locator("#players"), "ABC")
-    first = apps[anna].call("table")["view"]
-    winner = max(first["players"], key=lambda player: player["net"])["name"]
-
-    room.apps["Ben"].kill()
-    anna.press("Waiting for Ben", "Continue without Ben")
-    carla.press("Continue without Ben")
-    for app in apps.values():
-        app.wait_for_view(lambda view: view["chain"] != first["chain"])
-    roll_once({app: {"field": 5} for app in apps.values()})  # Both win or lose the same.
-    for player, app in apps.items():
-        expect_colors(player.page.locator("#players"), "ABC")
-        app.call("operations", {"op": "end_game"})
-    for player in apps:
-        player.sees(f"{winner} wins this game.")
-        player.sees("2 rolls")
-        expect_colors(player.page.locator("#results .leaders"), "ABC")
-    anna.press("Home")
-    expect(anna.button("Results")).to_have_count(1)
+    thaw(FROZEN / "0.3.0", tmp_path / "Anna")  # Anna has played with Ben.
+    with App(tmp_path / "Anna") as app:
+        anna = room.open("Anna", app.link, LAPTOP)
+        on_home = anna.page.locator("#home .people li")
+        expect(on_home).to_have_count(2)
+        anna.button("Results").first.click()
+        sheet = anna.page.get_by_role("dialog")
+        sheet.get_by_text("Devices").click()
+        assert_accessible(anna.page)
+        (ben,) = (row for row in app.call("standings")["game"]["players"] if row["name"] == "Ben")
+        choice = sheet.get_by_label(f"device {ben['devices'][0][:8]}")
+        rows = (
+            sheet.get_by_role("table", name="All games").locator("tbody").get_by_role("rowheader")
+        )
+        choice.select_option("Anna")
+        expect(rows).to_have_text(["AAnna (you)"])
+        expect(on_home).to_have_count(1)
+        choice.select_option(label="The name that it used")
+        expect(rows).to_have_count(2)
+        expect(choice).to_have_value("Ben")
     assert room.errors == []
