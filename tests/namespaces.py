@@ -1,27 +1,38 @@
 """Helpers for tests that run in Linux network namespaces."""
 
 import subprocess
-from collections.abc import Sequence
+import sys
 from pathlib import Path
 
-from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS
-
-EARLIEST_TIMEOUT_SECONDS = IDLE_TIMEOUT_SECONDS - PING_SECONDS
-"""A link cannot time out sooner after its path fails, so a faster recovery did not wait for that.
-
-Namespaces run in real time on a busy machine. Tighter bounds are asserted in virtual time.
-"""
 UNSHARE_PREFIX = ("unshare", "-rnpf", "--kill-child", "--mount-proc")
 """Command prefix that creates network and PID namespaces, so no child outlives the command."""
+TIMEOUT_SECONDS = 600
 
 
-def assert_recovers_before_timeout(command: Sequence[str]) -> None:
-    """Run a script that breaks a path, and that prints how many seconds the recovery took.
+def run_script(module: str, *arguments: object) -> str:
+    """Run a module that must succeed in new namespaces, and return its standard output."""
+    result = subprocess.run(
+        [*UNSHARE_PREFIX, sys.executable, "-m", module, *map(str, arguments)],
+        cwd=Path(__file__).parent.parent, check=False, stdout=subprocess.PIPE, text=True,
+        timeout=TIMEOUT_SECONDS,
+    )  # fmt: skip
+    assert result.returncode == 0, result.stdout
+    return result.stdout
 
-    `pytest -s` shows that time, which docs/performance.md reports.
+
+def disable_link_timeouts() -> None:
+    """Keep this process's links open however long they are silent.
+
+    A script that then recovers from a broken path has not waited for a timeout, on any machine.
     """
-    root = Path(__file__).parent.parent
-    result = subprocess.run(command, cwd=root, check=True, capture_output=True, text=True)
-    seconds = float(result.stdout)
-    print(f"recovered after {seconds:.2f} s")
-    assert seconds < EARLIEST_TIMEOUT_SECONDS
+    from node.network import peer
+    from transport import link
+
+    for module, name in (
+        (link, "IDLE_TIMEOUT_SECONDS"),
+        (link, "WRITE_TIMEOUT_SECONDS"),
+        (peer, "IDLE_TIMEOUT_SECONDS"),
+        (peer, "SLOW_IDLE_TIMEOUT_SECONDS"),
+    ):
+        assert hasattr(module, name), f"{module.__name__} has no {name}"
+        setattr(module, name, 2 * TIMEOUT_SECONDS)

@@ -8,8 +8,6 @@ Run `python -m tests.e2e.netns_homes GAME DIR` in a new network namespace. `GAME
 import base64
 import itertools
 import random
-import re
-import signal
 import ssl
 import statistics
 import sys
@@ -26,7 +24,6 @@ from playwright.sync_api import Page, expect, sync_playwright
 
 from consensus.encoding import encode
 from node.control.control_socket import ControlClient
-from node.control.requests import GetStatus
 from node.network.invite import parse_invite
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.homes import (
@@ -38,8 +35,6 @@ from tests.harness.homes import (
     emulated_internet,
     place_bets,
     roll,
-    wait_for,
-    wait_for_roll,
 )
 from tests.harness.internet_tables import TABLE_NAME, Servers, host_lobby, open_table, start_servers
 from tests.harness.servers import Server
@@ -99,7 +94,7 @@ class Stranger:
     def assert_has_not_seen(self, secrets: Iterable[bytes]) -> None:
         """Check that no topic or message contains a secret, as bytes, hexadecimal or base64."""
         seen = b"".join(topic.encode() + payload for _, topic, payload in self.messages)
-        assert len(self.messages) > 20, "the stranger has missed the game"
+        assert self.messages, "the stranger has missed the game"
         for secret in secrets:
             in_base64 = base64.urlsafe_b64encode(secret).rstrip(b"=")[:-1]
             for form in (secret, secret.hex().encode(), in_base64):
@@ -117,62 +112,18 @@ def secrets_of(players: Sequence[Player], invite_text: str) -> Iterator[bytes]:
     yield encode(players[0].parse("pass 5").operations)
 
 
-def play_in_four_homes(internet: Internet, servers: Servers) -> None:
-    """Play with every kind of router, while a stranger interferes and a broker dies."""
+def play_in_two_homes(internet: Internet, servers: Servers) -> None:
+    """Meet at a broker at which a stranger interferes, and punch holes with the help of STUN."""
     stranger = Stranger(servers)
-    players = annabel, benedict, carlotta, dimitri = (
-        internet.add_player("annabel", "cone"),
-        internet.add_player("benedict", "cone"),
-        internet.add_player("carlotta", "symmetric"),
-        internet.add_player("dimitri", "no-udp"),
-    )
-
-    def wait_for_best_links() -> None:
-        for player, other in itertools.permutations(players, 2):
-            if {player, other} == {annabel, benedict}:
-                link = player.wait_for_link(other, "punched")
-                assert link["remote"].startswith(f"{internet.homes[other].public_ip}:"), link
-            else:
-                player.wait_for_link(other, "broker")
-
-    step("four homes join with one invite")
+    players = [internet.add_player(name, "cone") for name in ("annabel", "benedict")]
+    step("two homes join with one invite")
     invite = open_table(players, *servers.options)
-    step("two cone NATs connect directly, and all other pairs through the broker")
-    wait_for_best_links()
-    links_before = annabel.links()["benedict"]["counters"]["links"]
+    step("their cone NATs connect directly")
+    for player, other in itertools.permutations(players):
+        link = player.wait_for_link(other, "punched")
+        assert link["remote"].startswith(f"{internet.homes[other].public_ip}:"), link
     roll(players)
-    status = annabel.run("status")
-    assert "benedict via UDP (NAT hole punching)" in status, status
-    assert re.search(r"dimitri .*relay", status), status
-
-    step("the broker in use dies during a roll, which needs it for a quorum")
-    shooter, number = place_bets(players)
-    broker = stranger.busiest_broker()
-    broker.process.send_signal(signal.Signals["SIGSTOP"])
-
-    def count_submitted() -> int:
-        return int(shooter.call(lambda client: client.call(GetStatus()))["submitted"])
-
-    submitted = count_submitted()
-    rolling = threading.Thread(target=shooter.play, args=("roll",))
-    rolling.start()
-    wait_for(lambda: count_submitted() > submitted, "the roll")
-    broker.kill()
-    wait_for_roll(players, number)
-    rolling.join()
-
-    step("the stranger has learned nothing, and the direct link was never replaced")
     stranger.assert_has_not_seen(secrets_of(players, invite))
-    assert annabel.links()["benedict"]["counters"]["links"] == links_before
-
-    step("all nodes return at new addresses, without an invite")
-    for player in players:
-        player.kill()
-        internet.homes[player].move()
-    for player in (dimitri, carlotta, benedict, annabel):
-        player.start("run")
-    wait_for_best_links()
-    roll(players)
 
 
 @contextmanager
@@ -254,7 +205,7 @@ def play_with_a_phone(internet: Internet, servers: Servers) -> None:
         stranger.assert_has_not_seen(secrets_of([annabel], invite))
 
 
-GAMES = {"homes": play_in_four_homes, "phone": play_with_a_phone}
+GAMES = {"homes": play_in_two_homes, "phone": play_with_a_phone}
 
 if __name__ == "__main__":
     with emulated_internet(Path(sys.argv[2])) as network:

@@ -16,7 +16,7 @@ from urllib.request import ProxyHandler, build_opener, install_opener
 
 import pytest
 import trio
-from playwright.sync_api import Page, expect, sync_playwright
+from playwright.sync_api import expect, sync_playwright
 from typing_extensions import override
 
 from node.errors import OperatorError
@@ -35,7 +35,7 @@ from tests.harness.servers import (
     running_nats,
     running_server,
 )
-from tests.node.web.apps import running_app
+from tests.node.web.apps import App, running_app
 from tests.servers import running_tinyproxy
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from transport.base import Address, Counters
@@ -99,48 +99,44 @@ class Network:
 
 
 @contextmanager
-def host_and_joiner(network: Network, relays: Sequence[str]) -> Iterator[tuple[Page, Page]]:
-    """Open a lobby in one app, follow its link in another, and yield their pages."""
+def host_and_joiner(network: Network, relays: Sequence[str]) -> Iterator[tuple[App, App]]:
+    """Open a lobby in one app, follow its link in another, and yield both."""
     options = ("--internet", "--relay-only", *(f"--relay={relay}" for relay in relays))
     with (
         running_app(network.root / "anna", *options) as anna,
         running_app(network.root / "ben", "--relay-only") as ben,
-        sync_playwright() as playwright,
     ):
-        arguments = (*CHROMIUM_ARGS, "--no-proxy-server")
-        browser = playwright.chromium.launch(executable_path=CHROMIUM, args=arguments)
-        expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
         install_opener(build_opener(ProxyHandler({})))  # For this script's calls to the apps.
         link = anna.open_lobby(internet=True)["lobby"]["link"]
         ben.call("app/join", {"nickname": "Benedict", "link": link})
-        pages = browser.new_page(reduced_motion="reduce"), browser.new_page(reduced_motion="reduce")
-        for page, app in zip(pages, (anna, ben), strict=True):
-            page.goto(app.link)
-        yield pages
-        assert not any(PASSWORD in page.content() for page in pages)
+        yield anna, ben
+        assert not any(PASSWORD in str(app.call("app")) for app in (anna, ben))
     files = [path for name in ("anna", "ben") for path in (network.root / name).rglob("*")]
     assert not [path for path in files if path.is_file() and PASSWORD.encode() in path.read_bytes()]
 
 
 def expect_meeting(network: Network) -> None:
     with host_and_joiner(network, [RELAY]) as (host, joiner):
-        expect(joiner.get_by_role("button", name="Ready")).to_be_visible()
-        expect(host.locator("#screen")).to_contain_text("Benedict")
-        expect(host.locator("#screen")).not_to_contain_text("relay can be reached")
+        joiner.wait_for_stage("lobby")
+        host.wait_for(lambda state: len(state["lobby"]["players"]) == 2 and not state["warnings"])
 
 
-def expect_cause(
-    network: Network, cause: str, advice: str, relays: Sequence[str] = (RELAY,)
-) -> None:
-    """Check that the host, the joiner and `doctor` all give this cause and this advice."""
-    url = parse_broker_url(next(iter(relays or PUBLIC_RELAYS)))
-    with ThreadPoolExecutor() as threads, host_and_joiner(network, relays) as pages:
-        doctor = threads.submit(trio.run, check_servers, [url], [])
-        for page, selector in zip(pages, ("p.warning", "p.error"), strict=True):
+def expect_cause_on_pages(network: Network, cause: str, advice: str) -> None:
+    """Check that a host with the built-in relays and a joiner read this cause and this advice."""
+    with host_and_joiner(network, ()) as apps, sync_playwright() as playwright:
+        arguments = (*CHROMIUM_ARGS, "--no-proxy-server")
+        page = playwright.chromium.launch(executable_path=CHROMIUM, args=arguments).new_page()
+        expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+        for app, selector in zip(apps, ("p.warning", "p.error"), strict=True):
+            page.goto(app.link)
             message = page.locator(selector, has_text="No relay can be reached")
             expect(message).to_contain_text(re.compile(f"{cause}.*{advice}"))
             assert "--" not in message.inner_text()
-    (result,) = doctor.result()
+
+
+def expect_diagnosis(relay: str, cause: str, advice: str) -> None:
+    """Check that `doctor` gives this cause and this advice."""
+    (result,) = trio.run(check_servers, [parse_broker_url(relay)], [])
     assert not result.works
     assert re.search(f"{cause}.*{advice}", f"{result.message} {result.advice}"), result
 
@@ -181,7 +177,7 @@ def first_name_server_is_dead(network: Network) -> None:
 def no_name_server_works(network: Network) -> None:
     network.name_server.kill()
     cause = f"this computer could not look up the name {NAME} (no DNS server answered)"
-    expect_cause(network, re.escape(cause), "DNS settings")
+    expect_diagnosis(RELAY, re.escape(cause), "DNS settings")
     (result,) = trio.run(check_servers, [], [Address("stun.example", 3478)])
     assert "could not look up the name stun.example" in result.message
     invite = Invite(bytes(16), B.identity.public_key, b"", ("peer.example:4000",))
@@ -191,51 +187,56 @@ def no_name_server_works(network: Network) -> None:
 
 def only_way_out_is_a_proxy(network: Network) -> None:
     network.start_relay()
-    proxy = network.allow_only_a_proxy()
+    proxy = network.allow_only_a_proxy(f"ConnectPort {PORT}")
     expect_meeting(network)
     requests = re.findall(r"Request \(.*?\): (\S+ \S+)", proxy.log.read_text())
     assert set(requests) == {f"CONNECT {NAME}:{PORT}"}
+    cause = f"the proxy {proxy.address} refused to connect to port 8000"
+    advice = "only port 443, and the chosen relays use other ports"
+    expect_diagnosis(f"wss://{NAME}:8000", cause, advice)
     os.environ["no_proxy"] = "example.org,.example"
     (result,) = trio.run(check_servers, [parse_broker_url(f"wss://{NAME}:1")], [])
     assert result.message.endswith("cannot be used: it refused the connection"), result
 
 
-def proxy_allows_only_port_443(network: Network) -> None:
-    network.start_relay()
-    proxy = network.allow_only_a_proxy("ConnectPort 443")
-    cause = f"the proxy {proxy.address} refused to connect to port {PORT}"
-    expect_cause(network, cause, "only port 443, and the chosen relays use other ports")
-
-
-def only_port_443_is_open(network: Network) -> None:
-    """The built-in names lead to `SERVER`, and this namespace has no way out."""
-    del os.environ[NO_PUBLIC_SERVERS_VARIABLE]
-    network.drop(f"ip daddr {SERVER} tcp dport != 443")
-    expect_cause(network, "did not respond", "only port 443, and the built-in relays use other", ())
-
-
-def relay_never_answers(network: Network) -> None:
-    network.enter(socket.create_server((SERVER, PORT)))
-    expect_cause(network, "it accepted the connection, but it did not respond", "another relay")
-
-
-def relay_delivers_nothing(network: Network) -> None:
+def start_broker_that_delivers_nothing(network: Network, port: int) -> None:
     certificate, key = network.authority.issue(NAME)
     (acl := network.root / "acl").write_text("topic read #\n")
     config = (
-        f"allow_anonymous true\nacl_file {acl}\nlistener 0 mqtt.socket\nlistener {PORT} {SERVER}\n"
+        f"allow_anonymous true\nacl_file {acl}\nlistener 0 mqtt.socket\nlistener {port} {SERVER}\n"
         f"protocol websockets\nsocket_domain ipv4\ncertfile {certificate}\nkeyfile {key}"
     )
-    network.enter(mosquitto_with(config, Address(SERVER, PORT)))
-    expect_cause(network, "delivered no test message", "another relay")
+    network.enter(mosquitto_with(config, Address(SERVER, port)))
+
+
+def relays_do_not_respond(network: Network) -> None:
+    """A firewall drops the ports of the built-in relays, whose names lead to `SERVER`.
+
+    Of two further relays, one never answers, and one delivers no message.
+    """
+    del os.environ[NO_PUBLIC_SERVERS_VARIABLE]  # This namespace has no way out.
+    silent, useless = 9001, 9002
+    network.drop(f"ip daddr {SERVER} tcp flags == syn tcp dport != {{ 443, {silent}, {useless} }}")
+    network.enter(socket.create_server((SERVER, silent)))
+    start_broker_that_delivers_nothing(network, useless)
+    blocked = "did not respond", "only port 443, and the built-in relays use other"
+    diagnoses = (
+        (next(iter(PUBLIC_RELAYS)), *blocked),
+        (f"wss://{NAME}:{silent}", "accepted the connection, but it did not", "another relay"),
+        (f"wss://{NAME}:{useless}/mqtt", "delivered no test message", "another relay"),
+    )
+    with ThreadPoolExecutor() as threads:
+        checks = [threads.submit(expect_diagnosis, *each) for each in diagnoses]
+        expect_cause_on_pages(network, *blocked)
+    for check in checks:
+        check.result()
 
 
 CASES: dict[str, Callable[[Network], None]] = {
     case.__name__: case
     for case in (
         first_name_server_is_dead, no_name_server_works, only_way_out_is_a_proxy,
-        proxy_allows_only_port_443, only_port_443_is_open, relay_never_answers,
-        relay_delivers_nothing,
+        relays_do_not_respond,
     )
 }  # fmt: skip
 

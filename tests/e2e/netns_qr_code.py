@@ -1,7 +1,7 @@
 """Child script: a laptop whose default route is Ethernet, and whose Wi-Fi is another subnet.
 
 Run `python -m tests.e2e.netns_qr_code CHECK DIR` in new network and PID namespaces, which become
-the laptop. `CHECK` names a function in `CHECKS`. `switch` leaves screenshots in `DIR`.
+the laptop. `CHECK` names a function in `CHECKS`.
 """
 
 import socket
@@ -22,6 +22,7 @@ from tests.english import english
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.homes import ip, new_namespace
 from tests.node.network.netns_addresses import as_friend, connect_wifi
+from tests.node.processes import TIMEOUT_SECONDS
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, create_player
 from transport.base import parse_address
@@ -45,7 +46,7 @@ def switch(page: Page, area: str, name: str, host: str) -> None:
 
 def check_switch(root: Path, wired: int, wireless: int) -> None:
     """Switch networks wherever the code is shown. Friends on both networks join."""
-    expect.set_options(timeout=40_000)
+    expect.set_options(timeout=1000 * TIMEOUT_SECONDS)
     with ExitStack() as stack:
         anna = stack.enter_context(start_app(root / "Anna"))
         chromium = stack.enter_context(sync_playwright()).chromium
@@ -56,7 +57,6 @@ def check_switch(root: Path, wired: int, wireless: int) -> None:
         page.goto(anna.link)
         switch(page, "#lobby", "Wi-Fi", WIFI)
         assert_accessible(page)
-        page.screenshot(path=root / "lobby.png")
         lobby = anna.call("app")["lobby"]
         scanned = lobby["link"].partition("&")[0]
         assert lobby["qr"] == ["".join(map(str, row)) for row in segno.make_qr(scanned).matrix]
@@ -86,14 +86,12 @@ def check_switch(root: Path, wired: int, wireless: int) -> None:
         page.get_by_role("button", name="Invite").first.click()
         switch(page, "#sheet", "Ethernet", ETHERNET)
         expect(page.locator("#invite")).to_contain_text(f"http://{ETHERNET}:7777/")
-        page.screenshot(path=root / "invite.png")
         anna.call("app/home", {})
         anna.open_lobby()
         anna.call("app/use-as-table", {"on": True})
         anna.start_game()
         switch(page, "#join-code", "Wi-Fi", WIFI)
         assert WIFI in str(page.locator("#join-code img").get_attribute("src"))
-        page.screenshot(path=root / "table.png")
         assert anna.call("table")["warnings"] == []
         assert "no phones on 'lo'" in anna.call("guests/network", {"interface": "lo"})["error"]
         ip("link set wlan0 down")
@@ -104,7 +102,7 @@ def check_switch(root: Path, wired: int, wireless: int) -> None:
 def assert_leads_to(app: App, nickname: str) -> int:
     """Open a lobby, check that its address leads to it, and return the port."""
     address = app.open_lobby(nickname)["lobby"]["address"]
-    with urlopen(f"http://{address}/api/v1/app", timeout=20) as response:
+    with urlopen(f"http://{address}/api/v1/app", timeout=TIMEOUT_SECONDS) as response:
         assert f'"host":"{nickname}"' in response.read().decode()
     return parse_address(address).port
 

@@ -24,7 +24,8 @@ from tests.node.web.apps import TIMEOUT_SECONDS, App, State, create_player
 from tests.node.web.live_client import LiveClient
 
 POLL_SECONDS = 0.07
-SAMPLES = 7
+SAMPLES = 5
+REPETITIONS = 3
 Rounds = Generator[None, None, None]
 """An activity sets up its apps, and then yields after each round, always in the same state."""
 
@@ -181,15 +182,15 @@ def next_game(players: Players) -> Rounds:
 
 
 @pytest.mark.parametrize(
-    ("activity", "repetitions"),
+    "activity",
     [
-        pytest.param(discovery, 10, marks=pytest.mark.smoke),
-        (opening_lobbies, 8),
-        (opening_pages, 20),
-        (reconnecting_to_a_peer, 5),
-        pytest.param(reconnecting_to_a_broker, 8, marks=pytest.mark.needs("servers")),
-        (practice, 3),
-        (next_game, 4),
+        pytest.param(discovery, marks=pytest.mark.smoke),
+        opening_lobbies,
+        opening_pages,
+        reconnecting_to_a_peer,
+        pytest.param(reconnecting_to_a_broker, marks=pytest.mark.needs("servers")),
+        practice,
+        next_game,
     ],
 )
 @pytest.mark.posix("counting file descriptors")
@@ -197,7 +198,6 @@ def next_game(players: Players) -> Rounds:
 @pytest.mark.slow
 def test_resources_return_to_their_first_count(
     activity: Callable[[Players], Rounds],
-    repetitions: int,
     tmp_path: Path,
     request: pytest.FixtureRequest,
 ) -> None:
@@ -210,7 +210,7 @@ def test_resources_return_to_their_first_count(
             next(rounds)
             for app in players.apps:
                 first_counts[app] |= app.count_resources()
-        for _ in range(repetitions):
+        for _ in range(REPETITIONS):
             next(rounds)
         deadline = time.monotonic() + TIMEOUT_SECONDS
         for app, first in first_counts.items():

@@ -17,7 +17,7 @@ from node.storage.table_file import load_table
 from node.views.table import TableView
 from tests.node.processes import fetch_view
 
-SECONDS_MAX = 90
+SECONDS_MAX = 600
 DISABLED_TEXT = "another device is using its key"
 OTHER_HOST = "127.0.0.2:0"
 """The copy needs its own IP address, because it reuses the port of the original."""

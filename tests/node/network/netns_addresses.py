@@ -25,7 +25,7 @@ from node.network.interfaces import INTERFACE_ADDRESSES_MAX, announced_addresses
 from node.storage.config import Config, DataDir, write_config
 from node.storage.keystore import create_keys
 from tests.harness.homes import ip, new_namespace, run_in_namespace
-from tests.node.processes import start
+from tests.node.processes import TIMEOUT_SECONDS, start
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.roaming import echo
 from transport.base import Address, Counters
@@ -43,7 +43,6 @@ from transport.udp.sockets import UdpSocket
 
 PORT = 7700
 WILDCARD = Address("0.0.0.0", PORT)
-TIMEOUT_SECONDS = 20
 
 
 def connect_wifi(friend: int, *friend_addresses: str) -> None:

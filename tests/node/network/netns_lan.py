@@ -24,9 +24,10 @@ from zeroconf._protocol.outgoing import DNSOutgoing
 
 from node.network.invite import format_invite, parse_invite
 from node.network.mdns import GROUP, PORT, SERVICE, browse_tables
+from node.storage.config import DataDir, write_config
+from node.storage.keystore import create_keys
+from tests.node.processes import TIMEOUT_SECONDS
 from transport.features import share_port
-
-TIMEOUT_SECONDS = 60
 
 
 class TerminalPlayer:
@@ -41,8 +42,8 @@ class TerminalPlayer:
         self.log = root / f"{name}.txt"
         data_dir = str(root / name)
         command = [sys.executable, "-m", "node"]
-        init = [*command, "init", "--data", data_dir, "--nickname", name]
-        subprocess.run(init, check=True, capture_output=True)
+        write_config(DataDir(root / name), name)
+        create_keys(DataDir(root / name).identity)
         assert hasattr(os, "openpty"), "network namespaces exist only on Linux"
         self.keyboard, terminal = os.openpty()
         unshare_prefix = ["unshare", "-rn"] if bluetooth else []

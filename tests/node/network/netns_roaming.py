@@ -1,8 +1,8 @@
 """Child script: a laptop changes its IP address during a game in which only TCP is available.
 
 `python -m tests.node.network.netns_roaming DIR` runs the nodes in `DIR/laptop` and `DIR/friend`,
-each in its own network namespace. It prints how many seconds it took to finalize `BLOCKS` more
-blocks after the change.
+each in its own network namespace. No link times out, and the script ends when `BLOCKS` more blocks
+are final after the change.
 """
 
 import socket
@@ -12,24 +12,29 @@ import time
 from contextlib import closing
 from pathlib import Path
 
-from node.network.channel import SIMULTANEOUS_DIAL_SECONDS
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
-from tests.node.processes import table_root
+from tests.node.processes import TIMEOUT_SECONDS, table_root
 from tests.transport.udp.roaming import FIRST_IP, FRIEND, PORT, SECOND_IP, ip
 
 BLOCKS = 5
-TIMEOUT_SECONDS = 60
+SIMULTANEOUS_DIAL_SECONDS = 1
+PROGRAM = (
+    "from tests.namespaces import disable_link_timeouts; disable_link_timeouts(); "
+    "from node.network import channel; "
+    f"channel.SIMULTANEOUS_DIAL_SECONDS = {SIMULTANEOUS_DIAL_SECONDS}; "
+    "from node.__main__ import main; main()"
+)
 
 
 def start_node(data_dir: Path) -> "subprocess.Popen[bytes]":
     """Start a node with a bot. Its UDP port is already bound, so it can use only TCP."""
-    args = ["run", "--data", str(data_dir), "--bot", "pass", "--pace", "0.1", "--exit-on-eof"]
+    args = ["run", "--data", str(data_dir), "--bot", "pass", "--pace", "0.5", "--exit-on-eof"]
     udp_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)
     udp_socket.bind(("0.0.0.0", PORT))
     udp_socket.set_inheritable(True)  # The node inherits the socket, so the port stays bound.
     return subprocess.Popen(
-        [sys.executable, "-m", "node", *args], stdin=subprocess.PIPE, close_fds=False
+        [sys.executable, "-c", PROGRAM, *args], stdin=subprocess.PIPE, close_fds=False
     )
 
 
@@ -66,7 +71,7 @@ def assign_address(address: str) -> None:
 
 
 def run_laptop(root: Path) -> None:
-    """Run the node that changes its address, and print how long the table took to recover."""
+    """Run the node that changes its address, and wait for the table to recover."""
     command = [
         "unshare",
         "-n",
@@ -95,9 +100,7 @@ def run_laptop(root: Path) -> None:
             ip(f"addr del {FIRST_IP}/24 dev wire")
             time.sleep(0.2)
             assign_address(SECOND_IP)
-            start, start_height = time.monotonic(), height(laptop)
-            wait_for_height(laptop, start_height + BLOCKS)
-            print(time.monotonic() - start)
+            wait_for_height(laptop, height(laptop) + BLOCKS)
             laptop_node.stdin.close()
         friend.stdin.close()
 

@@ -9,6 +9,7 @@ import subprocess
 import trio
 
 from node.storage.keystore import Keys, credentials_of
+from tests.node.processes import TIMEOUT_SECONDS
 from transport.base import Address, Counters
 from transport.endpoint import LinkListener, dial
 from transport.link import Link
@@ -34,7 +35,7 @@ async def echo(link: Link) -> None:
 async def print_transport_of_echo() -> None:
     server, client = (credentials_of(Keys(bytes([number]) * 32)) for number in (1, 2))
     listener = LinkListener(server, b"table", lambda _: True, Counters(), echo)
-    with trio.fail_after(30):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             [bound] = await nursery.start(listener.serve, Address(HOST, 0))
             link = await dial(bound, client, b"table", lambda _: True, Counters())

@@ -20,7 +20,7 @@ from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.harness.homes import Player, ip, run_in_namespace, wait_for
 from tests.node.network.upnp_router import FakeUpnpRouter, running_router
 from tests.node.processes import command
-from tests.node.web.apps import UNTIMED_RULES, App, create_player
+from tests.node.web.apps import UNTIMED_RULES, App, create_player, roll_once
 
 LAN_IP = "192.168.1.20"
 COUNT_PACKETS = f"""
@@ -60,36 +60,39 @@ def check_wifi(root: Path, router: FakeUpnpRouter) -> None:
         anna.start()
         anna.wait_for_stage("table")
         anna.wait_for_view(lambda view: not view["offline"])
+        anna.call("operations", {"op": "end_game"})
+        carl.play("end game")
+        anna.wait_for_view(lambda view: view["ended"] and len(view["next_game"]["computers"]) == 2)
+        assert "error" not in (reply := anna.call("next-game", {})), reply
+        carl.wait_for_view(lambda view: bool(view.next_game.offer))
+        carl.run("play", "-c", "continue")
+        anna.wait_for_view(lambda view: view["chain"] != first)
         carl.kill()
         assert "forward" not in carl.logs().split("node.log")[0]
-        # Just after the restart, `is_possible` can still date from before Carl reconnected.
-        anna.wait_for_view(lambda view: view["offline"] and view["next_game"]["is_possible"])
-        assert "error" not in (reply := anna.call("next-game", {})), reply
-        anna.wait_for_view(lambda view: view["chain"] != first)
     carl.start("host", "--name", "saturday", "--seats", "2")
     assert "forward" not in carl.wait_for_output(r"(?s).*seats taken")
     assert (count_packets(), router.mappings) == (0, [])
 
 
 def check_internet(root: Path, router: FakeUpnpRouter) -> None:
-    """The same counter sees a game with internet play. Its relays are out of reach."""
+    """The same counter sees a game with internet play. Its relays are out of reach.
+
+    The table closes by a click, by a hang-up, and by closing the terminal of a node at its prompt,
+    after which a shell would send further hang-ups.
+    """
+    assert sys.platform == "linux"
     with start_app(root / "Anna") as anna:
-        anna.open_lobby(internet=True)
+        anna.open_lobby(internet=True, rules=UNTIMED_RULES)
         anna.start_game()
         wait_for(lambda: len(router.mappings) == 2, "the port mappings")
         assert count_packets()
         assert not router.deleted
+        chain = anna.call("table")["chain"]
+        roll_once({anna: {}})  # A game without a roll would be deleted at Home.
         anna.call("app/home", {})
         assert router.deleted == [mapping[:2] for mapping in router.mappings]
-
-
-def check_hang_up(root: Path, router: FakeUpnpRouter) -> None:
-    """Close the terminal of a node at its prompt. A shell would send further hang-ups."""
-    assert sys.platform == "linux"
-    with start_app(root / "Anna") as anna:
-        anna.open_lobby(internet=True)
-        anna.start_game()
-        wait_for(lambda: len(router.mappings) == 2, "the port mappings")
+        anna.call("app/resume", {"id": chain})
+        wait_for(lambda: len(router.mappings) == 4, "the port mappings")
         anna.process.send_signal(signal.Signals["SIGHUP"])
         assert anna.process.wait() == 0
     window, terminal = os.openpty()  # type: ignore[attr-defined, unused-ignore]
@@ -97,7 +100,7 @@ def check_hang_up(root: Path, router: FakeUpnpRouter) -> None:
         ["setsid", "--ctty", *command("play", "--data", anna.data_dir)],
         stdin=terminal, stdout=terminal, stderr=terminal, env=os.environ | {"TERM": "xterm"},
     )  # fmt: skip
-    wait_for(lambda: len(router.mappings) == 4, "the port mappings")
+    wait_for(lambda: len(router.mappings) == 6, "the port mappings")
     os.close(window)
     while node.poll() is None:
         node.send_signal(signal.Signals["SIGHUP"])
@@ -109,11 +112,8 @@ def check_hang_up(root: Path, router: FakeUpnpRouter) -> None:
 
 async def main(check: str, root: Path) -> None:
     async with running_router(router := FakeUpnpRouter("8.8.4.4"), LAN_IP):
-        await trio.to_thread.run_sync(
-            {"wifi": check_wifi, "internet": check_internet, "hang-up": check_hang_up}[check],
-            root,
-            router,
-        )
+        run_check = {"wifi": check_wifi, "internet": check_internet}[check]
+        await trio.to_thread.run_sync(run_check, root, router)
 
 
 if __name__ == "__main__":

@@ -1,37 +1,26 @@
 """A node gives out addresses at which it can be reached, on any kind of network (PROTOCOL 14)."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
-from tests.namespaces import UNSHARE_PREFIX
-from tests.node.processes import ROOT, TIMEOUT_SECONDS
+from tests.namespaces import run_script
 
 pytestmark = [pytest.mark.namespace, pytest.mark.needs("nat-routers")]
-
-
-def run_check(name: str, root: Path) -> None:
-    command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_addresses"]
-    result = subprocess.run(
-        [*command, name, str(root)],
-        cwd=ROOT, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS,
-    )  # fmt: skip
-    assert result.returncode == 0, result.stderr
+SCRIPT = "tests.node.network.netns_addresses"
 
 
 def test_invite_and_doctor_are_right_with_a_hotspot_only_ipv6_and_a_vpn(tmp_path: Path) -> None:
-    run_check("choice", tmp_path)
+    run_script(SCRIPT, "choice", tmp_path)
 
 
 def test_listener_with_several_addresses_answers_udp_from_the_called_one(tmp_path: Path) -> None:
-    run_check("udp-source", tmp_path)
+    run_script(SCRIPT, "udp-source", tmp_path)
 
 
 def test_nodes_and_guests_meet_over_ipv6_and_follow_an_address_change(tmp_path: Path) -> None:
-    run_check("play", tmp_path)
+    run_script(SCRIPT, "play", tmp_path)
 
 
 def test_guest_server_answers_the_local_network_but_not_the_internet(tmp_path: Path) -> None:
-    run_check("guest-reach", tmp_path)
+    run_script(SCRIPT, "guest-reach", tmp_path)

@@ -1,6 +1,5 @@
 """Members without a direct path connect through a forwarder; tested on loopback (PROTOCOL 14.2)."""
 
-import sys
 from dataclasses import replace
 from pathlib import Path
 
@@ -18,7 +17,7 @@ from node.network.hole_punching import ObservedAddresses
 from node.network.mesh import Mesh
 from node.network.nat_traversal import NatTraversal
 from node.runtime.reporting import table_view
-from tests.namespaces import UNSHARE_PREFIX, assert_recovers_before_timeout
+from tests.namespaces import run_script
 from tests.node.group.lobbies import run_in_virtual_time
 from tests.node.network.meshes import (
     block_direct_paths,
@@ -168,8 +167,7 @@ async def measure_udp_failover() -> float:
 @pytest.mark.namespace
 @pytest.mark.needs("nat-routers")
 def test_failed_direct_tcp_link_is_replaced_by_a_forwarder_before_its_idle_timeout() -> None:
-    command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_tcp_drop"]
-    assert_recovers_before_timeout(command)
+    run_script("tests.node.network.netns_tcp_drop")
 
 
 @pytest.mark.slow

@@ -1,8 +1,6 @@
 """NAT hole punching: address discovery, fallback and amplification limits (PROTOCOL 14.3)."""
 
 import math
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
@@ -18,7 +16,7 @@ from node.network.hole_punching import (
     public_first,
 )
 from node.network.nat_traversal import NatTraversal
-from tests.namespaces import UNSHARE_PREFIX
+from tests.namespaces import run_script
 from tests.node.network.meshes import (
     block_direct_paths,
     channel_of,
@@ -31,15 +29,7 @@ from tests.transport.udp.lossy_proxy import LossyProxy
 from transport.base import Address
 from transport.udp.connection import HELLO_ATTEMPTS_MAX, WELCOME_BYTES
 
-ROOT = Path(__file__).parents[3]
-
-
-def run_nat_script(*args: str) -> str:
-    """Run the `netns_nat` script in a new network namespace and return its output."""
-    command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_nat", *args]
-    return subprocess.run(
-        command, cwd=ROOT, check=True, capture_output=True, text=True, timeout=100
-    ).stdout
+SCRIPT = "tests.node.network.netns_nat"
 
 
 @pytest.mark.namespace
@@ -48,7 +38,7 @@ def run_nat_script(*args: str) -> str:
 def test_newcomer_behind_nat_connects_directly_to_a_member_behind_nat(
     tmp_path: Path,
 ) -> None:
-    status = run_nat_script("invite", str(tmp_path))
+    status = run_script(SCRIPT, "invite", tmp_path)
     assert "link    ben via UDP at 11.0.0.1:7777" in status
     assert "link    anna via UDP (NAT hole punching) at 12.0.0.1:7777" in status
 
@@ -57,7 +47,7 @@ def test_newcomer_behind_nat_connects_directly_to_a_member_behind_nat(
 @pytest.mark.needs("nat-routers")
 @pytest.mark.slow
 def test_two_members_behind_symmetric_nats_connect_through_a_forwarder() -> None:
-    assert run_nat_script("symmetric").splitlines() == [
+    assert run_script(SCRIPT, "symmetric").splitlines() == [
         f"player {other} through player 0 (no direct connection)" for other in (2, 1)
     ]
 

@@ -1,14 +1,12 @@
 """Nearby players find a lobby or a table by mDNS (PROTOCOL 15)."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from node.network.invite import Invite
 from node.network.mdns import DiscoveredTable, lan_address, register_service
-from tests.node.processes import ROOT
+from tests.namespaces import run_script
 from transport.base import Address
 
 
@@ -24,22 +22,11 @@ async def test_advertising_an_ipv6_address_with_a_zone_does_not_raise() -> None:
 @pytest.mark.needs("namespaces")
 @pytest.mark.slow
 def test_three_players_on_one_lan_join_a_table_without_an_invite(tmp_path: Path) -> None:
-    command = [
-        "unshare",
-        "-rn",
-        sys.executable,
-        "-m",
-        "tests.node.network.netns_lan",
-        str(tmp_path),
-    ]
-    result = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
-    assert (result.returncode, result.stdout.split()) == (0, ["0", "0", "0"]), result.stderr
+    assert run_script("tests.node.network.netns_lan", tmp_path).split() == ["0", "0", "0"]
 
 
 @pytest.mark.namespace
 @pytest.mark.needs("namespaces")
 @pytest.mark.slow
 def test_table_is_found_although_its_records_arrive_one_by_one() -> None:
-    command = ["unshare", "-rn", sys.executable, "-m", "tests.node.network.netns_repeater"]
-    result = subprocess.run(command, cwd=ROOT, check=False, capture_output=True, text=True)
-    assert result.stdout == "friday\n", result.stderr
+    assert run_script("tests.node.network.netns_repeater") == "friday\n"

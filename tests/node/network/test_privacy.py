@@ -1,31 +1,23 @@
 """What a node reveals: nothing with `--relay-only`, and the kind of its NAT to `doctor`."""
 
 import socket
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
 from node.replica.genesis import RULES_VERSION
-from tests.namespaces import UNSHARE_PREFIX
+from tests.namespaces import run_script
 from tests.node.group.lobbies import KEYS
-from tests.node.processes import ROOT, TIMEOUT_SECONDS, new_data_dir, run
+from tests.node.processes import new_data_dir, run
 
-
-def run_script(mode: str, root: Path) -> list[str]:
-    """Run `netns_privacy` in a new network namespace, and return the lines that it prints."""
-    script = [sys.executable, "-m", "tests.node.network.netns_privacy", mode, str(root)]
-    return subprocess.check_output(
-        [*UNSHARE_PREFIX, *script], cwd=ROOT, text=True, timeout=TIMEOUT_SECONDS
-    ).splitlines()
+SCRIPT = "tests.node.network.netns_privacy"
 
 
 @pytest.mark.namespace
 @pytest.mark.needs("nat-routers", "servers")
 def test_doctor_names_the_kind_of_a_real_nat(tmp_path: Path) -> None:
-    cone, symmetric, blocked = run_script("doctor", tmp_path)
+    cone, symmetric, blocked = run_script(SCRIPT, "doctor", tmp_path).splitlines()
     assert "cone NAT" in cone
     assert "symmetric NAT" in symmetric
     assert "blocks UDP" in blocked
@@ -36,7 +28,7 @@ def test_doctor_names_the_kind_of_a_real_nat(tmp_path: Path) -> None:
 def test_relay_only_player_sends_packets_only_to_the_relay_and_announces_no_address(
     tmp_path: Path,
 ) -> None:
-    run_script("hidden", tmp_path)
+    run_script(SCRIPT, "hidden", tmp_path)
 
 
 @pytest.mark.process

@@ -1,7 +1,5 @@
 """Paths that silently drop large packets: play works, or the node blames the path."""
 
-import subprocess
-import sys
 from pathlib import Path
 
 import msgspec
@@ -16,7 +14,7 @@ from netsim.tiers.node.run import NodeTierRun
 from node.network.diagnostics import DiagnosticResult, check_paths
 from node.runtime.reporting import diagnose_table
 from node.views.diagnosis import Cause, Diagnosis
-from tests.namespaces import UNSHARE_PREFIX
+from tests.namespaces import run_script
 
 Observation = tuple[int, Diagnosis, list[DiagnosticResult]]
 """A node's number of rolls, and what `status --why` and `doctor` report."""
@@ -84,7 +82,4 @@ def test_path_on_which_links_keep_stalling_is_blamed_instead_of_a_player(tmp_pat
 @pytest.mark.namespace
 @pytest.mark.needs("nat-routers")
 def test_large_frames_cross_a_real_path_of_576_bytes_over_udp_and_over_tcp() -> None:
-    command = [*UNSHARE_PREFIX, sys.executable, "-m", "tests.node.network.netns_small_mtu"]
-    root = Path(__file__).parents[3]
-    result = subprocess.run(command, cwd=root, check=False, capture_output=True, text=True)
-    assert result.stdout.split() == ["udp", "tcp"], result.stderr
+    assert run_script("tests.node.network.netns_small_mtu").split() == ["udp", "tcp"]

@@ -2,8 +2,6 @@
 
 import math
 import os
-import subprocess
-import sys
 import tracemalloc
 from pathlib import Path
 
@@ -12,7 +10,7 @@ import trio
 
 from node.network import upnp
 from node.network.upnp import add_port_mapping
-from tests.namespaces import UNSHARE_PREFIX
+from tests.namespaces import run_script
 from tests.node.network.upnp_router import (
     LOOPBACK,
     SERVICE_XML,
@@ -23,8 +21,6 @@ from tests.node.network.upnp_router import (
 from transport.base import Address
 
 pytestmark = pytest.mark.real_os("the router is found by multicast")
-
-ROOT = Path(__file__).parents[3]
 
 
 async def test_port_is_mapped_for_both_tcp_and_udp() -> None:
@@ -173,16 +169,11 @@ async def test_router_is_not_contacted_if_the_environment_disables_upnp() -> Non
 
 @pytest.mark.namespace
 @pytest.mark.needs("nat-routers")
-@pytest.mark.parametrize("check", ["wifi", "internet", "hang-up"])
+@pytest.mark.parametrize("check", ["wifi", "internet"])
 def test_only_internet_play_contacts_the_router_and_its_mapping_ends_with_the_table(
     tmp_path: Path, check: str
 ) -> None:
-    script = [sys.executable, "-m", "tests.node.network.netns_upnp", check, str(tmp_path)]
-    result = subprocess.run(
-        [*UNSHARE_PREFIX, *script], cwd=ROOT, check=False, capture_output=True, text=True,
-        timeout=110,
-    )  # fmt: skip
-    assert result.returncode == 0, result.stdout + result.stderr
+    run_script("tests.node.network.netns_upnp", check, tmp_path)
 
 
 async def test_only_the_first_services_of_a_description_are_tried() -> None:

@@ -21,8 +21,7 @@ from node.errors import NoTableError, OperatorError
 from node.game.operations import CreateSession
 from node.recording import log_setup as logs_module
 from node.recording.log_setup import LOG_FILE, STATE_CHANGES_MAX, logging_to
-
-ROOT = Path(__file__).parents[3]
+from tests.node.processes import ROOT, TIMEOUT_SECONDS
 
 
 class ServedNode(NamedTuple):
@@ -33,7 +32,7 @@ class ServedNode(NamedTuple):
 @contextlib.asynccontextmanager
 async def node_process(data_dir: Path, case: str) -> AsyncIterator[ServedNode]:
     """Start a node process and wait until its control socket is ready."""
-    with trio.fail_after(20):
+    with trio.fail_after(TIMEOUT_SECONDS):
         process = await trio.lowlevel.open_process(
             [sys.executable, "-m", "tests.node.runtime.runtime_child", str(data_dir), case],
             cwd=ROOT, stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,

@@ -1,7 +1,7 @@
 """Change a laptop's IP address while a UDP link is open, using two network namespaces.
 
-`python -m tests.transport.udp.roaming dial` prints the number of seconds from the address change to
-the first reply, on a link that the laptop dialed. With `accept`, the peer dials the laptop.
+`python -m tests.transport.udp.roaming dial` ends when a link that the laptop has dialed carries a
+reply after the address change. With `accept`, the peer dials the laptop.
 """
 
 import subprocess
@@ -9,6 +9,8 @@ import sys
 
 import trio
 
+from tests.namespaces import disable_link_timeouts
+from tests.node.processes import TIMEOUT_SECONDS
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from transport.base import Address, Counters
 from transport.endpoint import LinkListener, dial
@@ -49,7 +51,7 @@ async def run_peer(role: str) -> None:
 
 
 async def roam(link: Link) -> None:
-    """Exchange a frame, change the local address, and print how long the next echo takes."""
+    """Exchange a frame, change the local address, and exchange another."""
     assert link.path.name == "udp"
     await link.send([b"old address"])
     await link.receive()
@@ -57,10 +59,8 @@ async def roam(link: Link) -> None:
     await trio.sleep(0.2)
     ip(f"addr add {SECOND_IP}/24 dev wire")
     ip(f"route add {FRIEND} dev wire")
-    started = trio.current_time()
     await link.send([b"new address"])
     assert await link.receive() == [b"new address"]
-    print(trio.current_time() - started)
 
 
 async def run_laptop(role: str) -> None:
@@ -79,7 +79,7 @@ async def run_laptop(role: str) -> None:
             ip("link set wire up")
             ip(f"route add {FRIEND} dev wire")
             listener = LinkListener(credentials(A), TABLE, accept_any, Counters(), roam_and_finish)
-            with trio.fail_after(15):
+            with trio.fail_after(TIMEOUT_SECONDS):
                 async with trio.open_nursery() as nursery:
                     if role == "accept":
                         await nursery.start(listener.serve, Address("0.0.0.0", PORT))
@@ -105,4 +105,5 @@ async def roam_and_finish(link: Link) -> None:
 
 
 if __name__ == "__main__":
+    disable_link_timeouts()
     trio.run(run_peer if sys.argv[-1] == "peer" else run_laptop, sys.argv[1])

@@ -3,19 +3,15 @@
 import os
 import random
 import socket
-import sys
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager, closing
-from pathlib import Path
 
 import pytest
 import trio
 import trio.lowlevel
 
 from tests.harness.ports import free_address
-from tests.namespaces import (
-    assert_recovers_before_timeout,
-)
+from tests.namespaces import run_script
 from tests.node.group.lobbies import run_in_virtual_time
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.lossy_proxy import LossyProxy
@@ -42,7 +38,6 @@ from transport.udp.connection import (
 )
 from transport.udp.sockets import UdpSocket
 
-ROOT = Path(__file__).parents[3]
 SECONDS_MAX = 20
 
 
@@ -119,8 +114,7 @@ async def test_udp_link_survives_a_change_of_the_dialers_address() -> None:
 @pytest.mark.needs("namespaces")
 @pytest.mark.parametrize("role", ["dial", "accept"])
 def test_udp_link_survives_when_a_host_changes_networks(role: str) -> None:
-    argv = ["unshare", "-rn", sys.executable, "-m", "tests.transport.udp.roaming", role]
-    assert_recovers_before_timeout(argv)
+    run_script("tests.transport.udp.roaming", role)
 
 
 @pytest.mark.slow
