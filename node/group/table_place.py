@@ -589,7 +589,7 @@ class TablePlace(Place):
         """True while a node that would play alone still looks for the other members."""
         click = self._lobby.click
         is_alone = click is not None and len(click.screen.computers) == 1 and not self._hears_member
-        return is_alone and self._linked_at < trio.current_time() < self._linked_at + ALONE_SECONDS
+        return is_alone and trio.current_time() < self._linked_at + ALONE_SECONDS
 
     def _advance_move(self) -> None:
         """Stop or resume voting as a move requires, and pass it what this node has learned."""
