@@ -169,8 +169,7 @@ async def together(*players: Player, after: str = "") -> TableView:
     names = {player.name for player in players}
 
     def is_linked(view: TableView) -> bool:
-        linked = {p.name for p, link in zip(view.players, view.connections, strict=True) if link}
-        return view.chain != after and names <= linked | {view.own.name}
+        return view.chain != after and names <= linked_names(view) | {view.own.name}
 
     views = [await player.view(is_linked) for player in players]
     assert len({view.chain for view in views}) == 1
@@ -180,7 +179,12 @@ async def together(*players: Player, after: str = "") -> TableView:
 async def continue_with(*players: Player) -> TableView:
     """Press Continue once each screen lists just these computers, and return a new view."""
     names, old = {player.name for player in players}, (await players[0].view()).chain
-    asked = [await p.view(lambda view: {*view.next_game.computers} == names) for p in players]
+
+    def lists_them(view: TableView) -> bool:
+        # A screen can be left over from an earlier outage, although its absent players are linked.
+        return {*view.next_game.computers} == names and linked_names(view) <= names
+
+    asked = [await player.view(lists_them) for player in players]
     # While one link replaces another, the latest screen lacks that peer.
     for player, view in zip(players, asked, strict=True):
         await player.control.call(NextGame(shown=view.next_game.shown))
@@ -223,6 +227,10 @@ async def open_place(group: Party, *, has_started: bool = False) -> tuple[Player
 
 def player_names(view: TableView) -> list[str]:
     return sorted(player.name for player in view.players if not player.removed)
+
+
+def linked_names(view: TableView) -> set[str]:
+    return {p.name for p, link in zip(view.players, view.connections, strict=True) if link}
 
 
 def table_of(player: Player) -> OpenTable:
