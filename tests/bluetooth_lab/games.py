@@ -10,13 +10,12 @@ import trio
 
 from tests.bluetooth_lab.conftest import OpenRoom
 from tests.bluetooth_lab.room import Player, Room
+from tests.node.processes import UNTIMED_OPTIONS
 from tests.transport.ble.virtual_radio import find_objects, set_adapter
 
 pytestmark = pytest.mark.process
 
 INTERRUPTION_SECONDS = 10
-UNTIMED_RULES = ("betting_min_ms=0", "betting_max_ms=3600000", "absent_ms=3600000")
-"""No timer rolls the dice or takes a seat away, so each roll is the result of what players type."""
 
 
 async def ask_to_join(player: Player, table: str) -> None:
@@ -34,8 +33,8 @@ async def sit(player: Player, witness: Player) -> None:
 async def start_table(table: str, host: Player, *others: Player) -> None:
     """Open a lobby that the others find by scanning, and seat everyone at its table."""
     seats = 1 + len(others)
-    rules = (f"--rule={rule}" for rule in UNTIMED_RULES)
-    host.run("host", "--nickname", host.name, "--name", table, "--seats", str(seats), *rules)
+    options = "--nickname", host.name, "--name", table, "--seats", str(seats)
+    host.run("host", *options, *UNTIMED_OPTIONS)
     await host.expect("seats taken")
     for other in others:
         await ask_to_join(other, table)

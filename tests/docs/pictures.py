@@ -27,8 +27,8 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
 from tests.docs.markdown import find_commands
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
-from tests.node.processes import ROOT
-from tests.node.web.apps import UNTIMED_RULES, App, State
+from tests.node.processes import ROOT, UNTIMED_RULES
+from tests.node.web.apps import App, State
 from tests.node.web.phones import ask_for_seat
 from tests.node.web.screenshots import open_game
 

@@ -16,8 +16,8 @@ from node.storage.keystore import load_keys
 from tests.e2e.rooms import PHONE, TIMEOUT_MS, on_loopback
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.ports import free_ports
-from tests.node.processes import ROOT, read_files
-from tests.node.web.apps import UNTIMED_RULES, App, State, roll_once, running_app
+from tests.node.processes import ROOT, UNTIMED_RULES, read_files
+from tests.node.web.apps import App, State, roll_once, running_app
 from tests.node.web.phones import ask_for_seat
 from tests.node.web.playing import place_first_bet
 

@@ -11,8 +11,8 @@ from pathlib import Path
 from tests.e2e.engines import Tab, firefox, webkit
 from tests.harness.homes import ip
 from tests.harness.servers import Authority
-from tests.node.processes import wait_until
-from tests.node.web.apps import UNTIMED_RULES, App, running_app
+from tests.node.processes import UNTIMED_RULES, wait_until
+from tests.node.web.apps import App, running_app
 from tests.node.web.conftest import ROLLED_BY_ANNA
 from tests.node.web.phones import FRAME_IS_LOADED_JS
 from tests.node.web.sites import serving_site

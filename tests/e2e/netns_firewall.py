@@ -22,9 +22,9 @@ from node.storage.config import DataDir, write_config
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.homes import ip, new_namespace, run_in_namespace
 from tests.harness.servers import Authority, Server, running_mosquitto
-from tests.node.processes import command
+from tests.node.processes import UNTIMED_RULES, command
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, roll_once
+from tests.node.web.apps import TIMEOUT_SECONDS, App, roll_once
 
 HOSTS = {"Anna": "192.168.1.20", "Ben": "192.168.1.21", "Carla": "192.168.1.22"}
 ROUTER, RELAY = "192.168.1.1", "11.0.0.1"

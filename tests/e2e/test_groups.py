@@ -10,8 +10,9 @@ from playwright.sync_api import expect
 
 from tests.e2e.freeze import FROZEN, thaw
 from tests.e2e.rooms import LAPTOP, Player, Room, room
+from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App, roll_once
+from tests.node.web.apps import App, roll_once
 
 __all__ = ["room"]
 

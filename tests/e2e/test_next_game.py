@@ -20,14 +20,13 @@ from node.texts import as_clause
 from node.views.table import TableView
 from tests.english import english
 from tests.node.node_processes import (
-    UNTIMED,
     NodeProcesses,
     nodes,
     read_until,
     roll_if_dealt,
     type_line,
 )
-from tests.node.processes import TIMEOUT_SECONDS, fetch_view, start, wait_until
+from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_OPTIONS, fetch_view, start, wait_until
 from tests.node.simulated_commands import Computers, computers, is_live
 
 __all__ = ["computers", "nodes"]
@@ -58,7 +57,7 @@ def stacks(view: TableView) -> dict[str, int]:
 def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
     nodes: NodeProcesses,
 ) -> None:
-    nodes.open_table(["anna", "ben", "carla"], *UNTIMED)
+    nodes.open_table(["anna", "ben", "carla"], *UNTIMED_OPTIONS)
     for name in ("anna", "ben"):
         nodes.processes[name].terminate()
         nodes.processes[name].communicate()
@@ -170,7 +169,7 @@ async def test_script_never_agrees_to_rules_that_another_player_proposes(
 async def test_absent_computer_rejoins_with_its_stack_votes_and_has_the_same_standings(
     computers: Computers,
 ) -> None:
-    await computers.open_table(names := ["anna", "ben", "carla"], *UNTIMED)
+    await computers.open_table(names := ["anna", "ben", "carla"], *UNTIMED_OPTIONS)
     # Whatever the dice show, the field bet moves her stack by more than the pass bet can.
     for line in "sit", "field 300", "pass 10":
         await computers.type("carla", line)

@@ -5,8 +5,8 @@ import re
 import pytest
 
 from node.network.invite import parse_invite
-from tests.node.node_processes import UNTIMED, NodeProcesses, nodes
-from tests.node.processes import TIMEOUT_SECONDS, read_files, run_checked
+from tests.node.node_processes import NodeProcesses, nodes
+from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_OPTIONS, read_files, run_checked
 from tests.node.simulated_commands import Computers, computers, read_invite
 
 __all__ = ["computers", "nodes"]
@@ -29,7 +29,7 @@ async def test_script_opens_a_lobby_plays_a_roll_and_leaves(computers: Computers
     async def answer(line: str, code: int = 0) -> str:
         return await computers.type("anna", line, code)
 
-    host = computers.start("anna", "host", *UNTIMED, "--rule", "max_sessions=2")
+    host = computers.start("anna", "host", *UNTIMED_OPTIONS, "--rule", "max_sessions=2")
     invite = await read_invite(host)
     assert await answer("invite") == invite
     assert parse_invite(await answer("invite reset")) != parse_invite(invite)
@@ -59,7 +59,7 @@ def test_piped_commands_go_on_after_a_refusal_and_then_exit_with_1(
     nodes: NodeProcesses,
     is_running: bool,
 ) -> None:
-    nodes.open_table(["anna"], *UNTIMED)
+    nodes.open_table(["anna"], *UNTIMED_OPTIONS)
     if not is_running:
         nodes.stop()
     play = ("play", "--data", nodes.data_dir("anna"))

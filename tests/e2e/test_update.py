@@ -32,8 +32,16 @@ from tests.e2e.freeze import (
 )
 from tests.e2e.rooms import LAPTOP, Player, Room, join_from_phone, on_loopback, room
 from tests.english import english
-from tests.node.processes import ROOT, messages, read_files, run_checked, usage_error, wait_until
-from tests.node.web.apps import TIMEOUT_SECONDS, UNTIMED_RULES, App, State, roll_once, running_app
+from tests.node.processes import (
+    ROOT,
+    UNTIMED_RULES,
+    messages,
+    read_files,
+    run_checked,
+    usage_error,
+    wait_until,
+)
+from tests.node.web.apps import TIMEOUT_SECONDS, App, State, roll_once, running_app
 from tests.node.web.playing import place_first_bet
 
 __all__ = ["room"]

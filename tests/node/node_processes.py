@@ -16,11 +16,6 @@ from node.storage.config import DataDir
 from node.views.table import TableView
 from tests.node.processes import TIMEOUT_SECONDS, Process, new_data_dir, run, run_checked, start
 
-UNTIMED = (
-    "--rule", "betting_min_ms=0", "--rule", "betting_max_ms=3600000", "--rule", "absent_ms=3600000",
-)  # fmt: skip
-"""The shooter may roll at once, and no timer rolls the dice or takes a seat away."""
-
 
 class NodeProcesses:
     """The node processes of one test, by player name. The `nodes` fixture kills them afterwards."""

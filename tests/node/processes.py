@@ -50,10 +50,10 @@ class Process(QuickPopen):
 
 ROOT = Path(__file__).parent.parent.parent
 TIMEOUT_SECONDS = fork_server.TIMEOUT_SECONDS
-UNTIMED_OPTIONS = (
-    "--rule", "betting_min_ms=0", "--rule", "betting_max_ms=3600000", "--rule", "absent_ms=3600000",
-)  # fmt: skip
-"""With these options of `host`, no timer rolls the dice or takes a seat away."""
+UNTIMED_RULES = {"betting_min_ms": "0", "betting_max_ms": "3600000", "absent_ms": "3600000"}
+"""The shooter may roll at once, and no timer rolls the dice or takes a seat away."""
+UNTIMED_OPTIONS = tuple(f"--rule={name}={value}" for name, value in UNTIMED_RULES.items())
+"""The same rules as options of `host`."""
 
 
 def command(*args: object) -> list[str]:

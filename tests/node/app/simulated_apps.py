@@ -13,7 +13,6 @@ import trio
 
 from netsim.tiers.node.browser import Browser
 from node.app.servers import Servers
-from node.game.params import TIMER_MS_MAX
 from node.lifecycle.node import Node, NodeOptions
 from node.replica.genesis import Join
 from node.storage.app_settings import update_app_settings
@@ -23,14 +22,10 @@ from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.web.state.patches import Json
 from tests.harness.ports import free_address, free_ports, on_host_of
-from tests.node.processes import TIMEOUT_SECONDS
+from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_RULES
 from tests.node.web.guest_host import Socket
 from transport.base import parse_address
 from transport.http import http_connection
-
-UNTIMED_RULES = {"betting_min_ms": "0"} | dict.fromkeys(
-    ("betting_max_ms", "absent_ms"), str(TIMER_MS_MAX)
-)
 
 
 async def fetch(

@@ -12,10 +12,10 @@ from node.results.result_store import ResultStore, Source
 from node.storage.config import DataDir
 from node.storage.keystore import Keys, load_keys
 from tests.english import english
-from tests.node.processes import TIMEOUT_SECONDS, new_data_dir
+from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_RULES, new_data_dir
 from tests.node.results.summaries import result_of
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App, roll_once, running_app
+from tests.node.web.apps import App, roll_once, running_app
 from tests.node.web.conftest import Visit, context, play_one_roll
 from tests.node.web.pages import press
 from tests.node.web.staged_tables import FULL_TABLE, Open, send, show

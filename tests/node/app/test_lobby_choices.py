@@ -42,8 +42,9 @@ from tests.node.group.groups import (
     table_of,
 )
 from tests.node.nodes import play_rolls
+from tests.node.processes import UNTIMED_RULES
 from tests.node.results.summaries import result_of
-from tests.node.web.apps import UNTIMED_RULES, create_player
+from tests.node.web.apps import create_player
 
 pytestmark = pytest.mark.slow
 

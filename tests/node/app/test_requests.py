@@ -19,7 +19,6 @@ from node.web.state.patches import Json
 from tests.english import english
 from tests.harness.ports import address_at, on_host_of
 from tests.node.app.simulated_apps import (
-    UNTIMED_RULES,
     Apps,
     apps,
     ask_as_phone,
@@ -27,6 +26,7 @@ from tests.node.app.simulated_apps import (
     roll_once,
     start_table,
 )
+from tests.node.processes import UNTIMED_RULES
 
 __all__ = ["apps"]
 

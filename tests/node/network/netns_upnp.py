@@ -19,8 +19,8 @@ from node.network.mdns import GROUP
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.harness.homes import Player, ip, run_in_namespace, wait_for
 from tests.node.network.upnp_router import FakeUpnpRouter, running_router
-from tests.node.processes import command
-from tests.node.web.apps import UNTIMED_RULES, App, create_player, roll_once
+from tests.node.processes import UNTIMED_RULES, command
+from tests.node.web.apps import App, create_player, roll_once
 
 LAN_IP = "192.168.1.20"
 COUNT_PACKETS = f"""

@@ -17,15 +17,13 @@ from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.fork_server import QuickPopen
 from tests.harness.ports import free_ports
-from tests.node.processes import messages, wait_until
+from tests.node.processes import UNTIMED_RULES, messages, wait_until
 from tests.node.web.live_client import LiveClient
 
 TIMEOUT_SECONDS = 40
 BITCRAPS = (sys.executable, "-m", "node")
 LISTEN = "127.0.0.1:0"
 State = dict[str, Any]
-UNTIMED_RULES = {"betting_min_ms": "0", "betting_max_ms": "3600000", "absent_ms": "3600000"}
-"""The shooter may roll at once, and no timer rolls the dice or takes a seat away."""
 
 
 class App:

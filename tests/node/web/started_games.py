@@ -4,7 +4,8 @@ from collections.abc import Callable
 
 import pytest
 
-from tests.node.web.apps import UNTIMED_RULES, App, roll_once
+from tests.node.processes import UNTIMED_RULES
+from tests.node.web.apps import App, roll_once
 from tests.node.web.conftest import Party, start_guest_server
 
 

@@ -18,14 +18,19 @@ from netsim.tiers.node.live_protocol import RefusedError
 from node.app.requests import ROUTES
 from tests.harness.ports import on_host_of
 from tests.node.app.simulated_apps import (
-    UNTIMED_RULES,
     Apps,
     SimulatedApp,
     apps,
     fetch,
     start_table,
 )
-from tests.node.processes import TIMEOUT_SECONDS, is_node_running, run_checked, wait_until
+from tests.node.processes import (
+    TIMEOUT_SECONDS,
+    UNTIMED_RULES,
+    is_node_running,
+    run_checked,
+    wait_until,
+)
 from tests.node.web.apps import App
 from tests.node.web.conftest import (
     UNTIMED,

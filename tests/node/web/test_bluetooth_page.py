@@ -22,9 +22,9 @@ pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
-from tests.node.processes import TIMEOUT_SECONDS, wait_until
+from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_RULES, wait_until
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App, create_player, roll_once
+from tests.node.web.apps import App, create_player, roll_once
 from tests.node.web.conftest import PHONE, ROOT, Visit
 from tests.transport.ble.virtual_radio import VirtualRadio, set_adapter, virtual_radio
 from transport.ble.gatt import CONNECTIONS_MAX

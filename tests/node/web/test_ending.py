@@ -9,8 +9,9 @@ from playwright.sync_api import Page, expect
 from node.results.report import NewDevice
 from node.results.summary import Match
 from node.web.state.app_state import AppState
+from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.web.apps import App
 from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.layout import SMALL
 from tests.node.web.pages import shows

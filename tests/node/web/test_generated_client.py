@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.processes import UNTIMED_RULES
+from tests.node.web.apps import App
 from tests.node.web.conftest import ROOT
 
 pytestmark = [pytest.mark.extended, pytest.mark.process]

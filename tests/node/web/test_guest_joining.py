@@ -13,8 +13,8 @@ from playwright.sync_api import expect
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from tests.harness.ports import free_ports
-from tests.node.processes import run_checked, wait_until
-from tests.node.web.apps import UNTIMED_RULES, App, fetch
+from tests.node.processes import UNTIMED_RULES, run_checked, wait_until
+from tests.node.web.apps import App, fetch
 from tests.node.web.conftest import (
     GUEST_INVITES,
     ROLLED_BY_ANNA,

@@ -14,8 +14,9 @@ from node.settings.new_table import table_form
 from node.texts import Text
 from node.views.lobby import Agreement, LobbyPlayer
 from node.web.state.app_state import AppState
+from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.web.apps import App
 from tests.node.web.conftest import Visit
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat

@@ -10,7 +10,8 @@ from node.storage.config import DataDir
 from tests.harness.ports import free_address
 from tests.harness.proxies import LOGIN, caddy_proxy
 from tests.harness.servers import Authority
-from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.processes import UNTIMED_RULES
+from tests.node.web.apps import App
 from tests.node.web.phones import TIMEOUT_MS, ask_for_seat
 
 pytestmark = [pytest.mark.extended, pytest.mark.process]

@@ -21,9 +21,9 @@ from tests.fork_server import run_module
 from tests.harness.ports import free_address
 from tests.harness.proxies import LOGIN, caddy_proxy, nginx_proxy
 from tests.harness.servers import Authority, Server
-from tests.node.processes import TIMEOUT_SECONDS, messages, wait_until
+from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_RULES, messages, wait_until
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App, create_player
+from tests.node.web.apps import App, create_player
 from tests.node.web.conftest import Visit, start_node
 from tests.node.web.phones import ask_for_seat, remote
 

@@ -10,8 +10,9 @@ from playwright.sync_api import expect
 from node.views.lobby import AddressView, LobbyPlayer
 from node.views.table import MotionView
 from node.web.state.app_state import AppState
+from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App
+from tests.node.web.apps import App
 from tests.node.web.conftest import Visit
 from tests.node.web.layout import PHONE
 from tests.node.web.pages import press, shows

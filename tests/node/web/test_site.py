@@ -22,10 +22,10 @@ from node.web.site.export import write_site
 from node.web.static_files import build_id
 from tests.english import english
 from tests.harness.servers import LOOPBACK, Authority, Server
-from tests.node.processes import wait_until
+from tests.node.processes import UNTIMED_RULES, wait_until
 from tests.node.tables import INVITE
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, running_app
+from tests.node.web.apps import running_app
 from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat, phone

@@ -11,9 +11,10 @@ from node.views.lobby import PhoneStart
 from node.views.next_game import NextGameView
 from node.web.state.app_state import AppState
 from node.web.state.feed import game_page_state
+from tests.node.processes import UNTIMED_RULES
 from tests.node.view_fixtures import RULES
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import UNTIMED_RULES, App, State, roll_once
+from tests.node.web.apps import App, State, roll_once
 from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.layout import SIZES, WIDE
 from tests.node.web.pages import shows
