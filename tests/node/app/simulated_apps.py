@@ -65,6 +65,8 @@ class SimulatedApp:
         port: The port of its links, which identifies its host to `on_host_of`.
         address: Where its page is served on that host.
         token: The secret in the page's link.
+        node: Its node, which `start` replaces.
+        home: What answers the requests of its page, which `start` replaces too.
     """
 
     def __init__(self, root: Path, nursery: trio.Nursery, internet: InternetOptions) -> None:
@@ -82,14 +84,14 @@ class SimulatedApp:
         """Start the app, or start it again after `stop`."""
 
         async def run(task_status: "trio.TaskStatus[str]") -> None:
-            node = Node(self.data_dir, NodeOptions(has_home=True, internet=self._internet))
             with self._scope:
-                async with node.running() as nursery:
-                    home = await Servers(node, nursery).start_home(resumes=True)
-                    task_status.started(await home.link(0, "--port"))
+                async with self.node.running() as nursery:
+                    self.home = await Servers(self.node, nursery).start_home(resumes=True)
+                    task_status.started(await self.home.link(0, "--port"))
                     await trio.sleep_forever()
             self._stopped.set()
 
+        self.node = Node(self.data_dir, NodeOptions(has_home=True, internet=self._internet))
         self._scope, self._stopped = trio.CancelScope(), trio.Event()
         with on_host_of(self.port):
             link = urlsplit(await self._nursery.start(run))

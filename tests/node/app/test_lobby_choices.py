@@ -12,25 +12,26 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from node.app.requests import AllowPhones, CreateTable, UseAsTable
-from node.app.servers import Servers
 from node.control.control import Control
 from node.control.requests import AgreeToLobby, GetStandings, LetBack, RemovePlayer, StartGame
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Roll, Sit
 from node.game.registry import CHECKING_EDGES
 from node.group.roster import load_roster
-from node.lifecycle.node import Node, NodeOptions
+from node.lifecycle.node import NodeOptions
 from node.replica.mempool import sign_action
 from node.replica.names import table_nickname
 from node.results.result_store import ResultStore, Source
 from node.settings.new_table import TableRequest
-from node.storage.keystore import Keys
+from node.storage.config import read_config
+from node.storage.internet import NO_OPTIONS
+from node.storage.keystore import Keys, create_keys
 from node.web.api.requests import GetTable
 from node.web.state.app_state import AppState, HomeGroup
 from node.web.state.lobby import LobbyState
 from tests.harness.crowd_phones import Guest
-from tests.harness.ports import on_host_of
 from tests.harness.unattended import play_to_the_end, take_seat
+from tests.node.app.simulated_apps import SimulatedApp
 from tests.node.group.groups import (
     TIMEOUT_SECONDS,
     Party,
@@ -44,7 +45,6 @@ from tests.node.group.groups import (
 from tests.node.nodes import play_rolls
 from tests.node.processes import UNTIMED_RULES
 from tests.node.results.summaries import result_of
-from tests.node.web.apps import create_player
 
 pytestmark = pytest.mark.slow
 
@@ -53,30 +53,20 @@ PHONE = Keys(b"p" * 32)
 
 
 class AppPlayer(Player):
-    """A player whose node has the app's page."""
+    """A player whose node runs in a `SimulatedApp`. It calls the app without HTTP."""
+
+    def __init__(self, root: Path, nursery: trio.Nursery, name: str) -> None:
+        super().__init__(root, nursery, name)
+        self._app = SimulatedApp(self.data_dir.root, nursery, NO_OPTIONS)
+        self.config, self.keys = read_config(self.data_dir), create_keys(self.data_dir.identity)
 
     @override
     async def start(self, options: NodeOptions | None = None) -> None:
-        if not self.data_dir.identity.exists():
-            self.keys = create_player(self.data_dir.root, self.name, str(self.config.listen))
-        self.node = Node(self.data_dir, NodeOptions(has_home=True), self.keys)
-        self.control = Control(self.node)
-        self._running, self._has_stopped = trio.CancelScope(), trio.Event()
-
-        async def run(task_status: "trio.TaskStatus[None]") -> None:
-            with self._running:
-                async with self.node.running() as nursery:
-                    self.home = await Servers(self.node, nursery).start_home(resumes=True)
-                    task_status.started()
-                    await trio.sleep_forever()
-            self._has_stopped.set()
-
-        with on_host_of(self.config.listen.port):
-            await self._nursery.start(run)
+        await self._app.start()
+        self.node, self.home, self.control = self._app.node, self._app.home, Control(self._app.node)
 
     async def restart(self) -> None:
-        self._running.cancel()
-        await self._has_stopped.wait()
+        await self._app.stop()
         await self.start()
 
     async def sees(self, condition: Callable[[AppState], object]) -> AppState:
