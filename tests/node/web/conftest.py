@@ -28,7 +28,6 @@ from node.storage.keystore import Keys
 from node.web.static_files import PAGE_VARIABLE, assemble_page, read_build
 from tests.fork_server import QuickPopen
 from tests.harness.ports import free_ports
-from tests.node.processes import wait_until
 from tests.node.web.apps import App, create_player, running_app
 from tests.node.web.live_client import LiveClient
 
@@ -318,16 +317,6 @@ def play_one_roll(address: str, *players: Page) -> None:
             return
     labels = [player.locator("#primary").inner_text() for player in players]
     pytest.fail(f"no roll happened; primary buttons: {labels}")
-
-
-def roll_without_page(address: str) -> None:
-    """Let the owner of an `UNTIMED` table bet on Pass if she can, and roll once."""
-    before = roll_count(address)
-    with LiveClient(address) as client:
-        client.call("operations", operations={"op": "sit"})
-        client.call("operations", operations={"op": "bet", "bet": "pass", "amount": 5})
-        wait_until(lambda: not client.call("operations", operations={"op": "roll"})[0]["refused"])
-    wait_until(lambda: roll_count(address) > before)
 
 
 @pytest.fixture

@@ -25,7 +25,6 @@ from tests.node.web.conftest import (
     Visit,
     listening_ports,
     play_one_roll,
-    roll_without_page,
     suspended,
 )
 from tests.node.web.guest_host import hosting_table
@@ -33,7 +32,10 @@ from tests.node.web.interception import Interceptor, Sent
 from tests.node.web.live_client import call_once
 from tests.node.web.phones import ask_for_seat, ask_to_restore, sit_down, wait_for_fallbacks
 from tests.node.web.playing import TOO_MUCH, assert_results, bet_on_field, place_first_bet, tap
+from tests.node.web.started_games import Game, game
 from transport.base import Address
+
+__all__ = ["game"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.page_modules]
 
@@ -142,11 +144,11 @@ def leave(guest_url: str, key: SigningKey) -> None:
     assert call_once(guest_url, "action", envelope=signed.envelope)[0]["refused"] == ""
 
 
-def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_party: Party) -> None:
-    party = own_party
+def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, game: Game) -> None:
+    party = game.party
     phone = sit_down(visit, party.guest_url, "Finn")
     for _ in range(2):
-        roll_without_page(party.host)
+        game.roll()
     phone.clock.install()
     wire = Interceptor(phone)
     wire.on_sent["payout_proof"] = Sent.refuse
@@ -164,10 +166,10 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, own_part
     phone.clock.run_for(49_000)
     expect(phone.locator("#headline")).to_have_text("Can’t find the table.")
     expect(phone.locator("#hint")).to_contain_text("ask one for their QR code")
-    roll_without_page(party.host)
+    game.roll()
     # Simulates the table unseating a player who is offline for too long.
     leave(party.guest_url, SigningKey(bytes.fromhex(seed)))
-    roll_without_page(party.host)
+    game.roll()
     phone.context.set_offline(offline=False)
     recent = fetch(f"{party.guest_url}api/v1/table")[1]["view"]["recent_rolls"][-3:]
     totals = [str(sum(roll["dice"])) for roll in recent]
