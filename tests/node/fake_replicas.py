@@ -7,14 +7,10 @@ from typing import Any, TypeAlias
 
 from typing_extensions import override
 
-from consensus.encoding import encode
 from consensus.protocol.effects import LogRecord, Now
-from node.game.params import GameParams
 from node.replica.effects import PeerId, ReplicaEffect, Submission
 from node.replica.inbound import MessageProcessor
 from node.replica.replica import Replica
-from node.runtime.runtime import replica_setup
-from tests.node.tables import TableSetup, make_table
 
 Effects: TypeAlias = list[ReplicaEffect]
 Outputs: TypeAlias = Sequence[ReplicaEffect] | BaseException
@@ -121,9 +117,3 @@ class ScriptedReplica:
 
 AnyReplica: TypeAlias = ScriptedReplica | Replica
 """A real or scripted replica that a runtime can drive."""
-
-
-def single_player_replica() -> tuple[Replica, ListJournal, TableSetup]:
-    """Return a real replica of a one-player table, its journal, and (table, keys, ports)."""
-    table, keys, ports = make_table(1, params=encode(GameParams()))
-    return Replica(replica_setup(table, keys[0])), ListJournal(), (table, keys, ports)

@@ -27,7 +27,6 @@ from transport.endpoint import LinkListener, dial
 from transport.link import NO_CHAIN, Link
 
 KEYS = [Keys(bytes([i]) * 32) for i in range(6)]
-PARAMS = b"p"
 AUTOJUMP_SECONDS = 0.02
 """Real time without I/O events after which the virtual clock jumps to the next deadline."""
 
@@ -73,18 +72,6 @@ async def listening(
         await nursery.start(listen)
         yield address
         nursery.cancel_scope.cancel()
-
-
-async def receive_until_closed(link: Link) -> list[bytes]:
-    """Return all frames received until the peer closes the link, sending keepalives meanwhile."""
-    frames: list[bytes] = []
-    async with trio.open_nursery() as nursery:
-        nursery.start_soon(link.keep_alive)
-        with suppress(LinkClosed):
-            while True:
-                frames += await link.receive()
-        nursery.cancel_scope.cancel()
-    return frames
 
 
 class RawPeer:
