@@ -342,11 +342,18 @@ async def test_flooding_peer_is_limited_by_its_inbox_and_does_not_starve_other_p
         link = await connect(flooder.keys, peer)
         honest_link = await connect(honest.keys, peer)
         flood = [b"f" * 1000] * 100
-        with trio.move_on_after(0.5):
+        peer_state = peer.mesh._peers[flooder.index]
+
+        async def keep_flooding() -> None:
             while True:
                 await link.send(flood)
-        peer_state = peer.mesh._peers[flooder.index]
-        assert INBOX_FRAMES_MAX <= len(peer_state.inbox) < INBOX_FRAMES_MAX + 100
+
+        async with trio.open_nursery() as flooding:
+            flooding.start_soon(keep_flooding)
+            await until(lambda: len(peer_state.inbox) >= INBOX_FRAMES_MAX)
+            await trio.sleep(0.5)  # An inbox without a limit would go on growing.
+            flooding.cancel_scope.cancel()
+        assert len(peer_state.inbox) < INBOX_FRAMES_MAX + 100
         await honest_link.send([b"a", b"b"])
         await peer.until(lambda: len(peer.mesh._peers[honest.index].inbox) == 2)
         batch = peer.mesh.take(100)

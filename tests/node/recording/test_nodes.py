@@ -52,6 +52,7 @@ async def test_replay_sends_the_frames_that_peers_recorded_as_received(
             nursery.start_soon(play, nodes[1])
             await fill_blocks(nodes[0], 5 * SNAPSHOT_INTERVAL)
             while min(map(count_runs, nodes)) < 2:  # A long run is split at an idle moment.
+                await trio.sleep(ring.FLUSH_SECONDS)
                 await fill_blocks(nodes[0], 2)
             height = (await nodes[0].view()).height
             for node in nodes:
