@@ -17,6 +17,7 @@ from node.network import upnp
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.fork_server import fork_server
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.hangs import TIMEOUT_MS
 from tests.page_builds import choose_page_build, modules_build  # noqa: F401
 from tests.private_network import enter_private_network
 from tests.programs import REQUIREMENTS, is_available
@@ -33,8 +34,6 @@ IN_PROCESS_KINDS = ("unit", "simulation")
 SIMULATED_TESTS = Path(__file__).parent / "simulated"
 EXTENDED_MODULE = re.compile(r"^pytestmark = (\[[^]]*|)pytest\.mark\.extended\b", re.MULTILINE)
 """Matches the source of a module whose tests are all `extended`."""
-EXPECT_TIMEOUT_MS = 45_000
-"""How long `expect` waits for a page. Playwright's 5 s are too short for a busy machine."""
 
 # By default, pytest shows the values of a failed `assert` only in test modules.
 pytest.register_assert_rewrite(
@@ -238,8 +237,9 @@ def browser() -> Iterator["Browser"]:
     """The one Chromium of this test process. Playwright cannot be started twice in a thread."""
     from playwright.sync_api import expect, sync_playwright
 
-    expect.set_options(timeout=EXPECT_TIMEOUT_MS)
+    expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
+        browser.on("context", lambda context: context.set_default_timeout(TIMEOUT_MS))
         yield browser
         browser.close()

@@ -21,9 +21,9 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any
 
+from tests.harness.hangs import TIMEOUT_SECONDS
+
 ROOT = Path(__file__).parent.parent
-TIMEOUT_SECONDS = 120
-"""The limit against hangs for each wait of a test on a real process."""
 PRELOADED = ("node", "netsim")
 SUPPORTED_OPTIONS = frozenset({"stdin", "stdout", "stderr", "cwd", "env", "encoding", "text"})
 """The options of `subprocess.Popen` that a fork supports."""

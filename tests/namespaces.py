@@ -4,9 +4,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+from tests.harness.hangs import TIMEOUT_SECONDS
+
 UNSHARE_PREFIX = ("unshare", "-rnpf", "--kill-child", "--mount-proc")
 """Command prefix that creates network and PID namespaces, so no child outlives the command."""
-TIMEOUT_SECONDS = 600
+SCRIPT_SECONDS = 5 * TIMEOUT_SECONDS
 
 
 def run_script(module: str, *arguments: object) -> str:
@@ -14,7 +16,7 @@ def run_script(module: str, *arguments: object) -> str:
     result = subprocess.run(
         [*UNSHARE_PREFIX, sys.executable, "-m", module, *map(str, arguments)],
         cwd=Path(__file__).parent.parent, check=False, stdout=subprocess.PIPE, text=True,
-        timeout=TIMEOUT_SECONDS,
+        timeout=SCRIPT_SECONDS,
     )  # fmt: skip
     assert result.returncode == 0, result.stdout
     return result.stdout
@@ -35,4 +37,4 @@ def disable_link_timeouts() -> None:
         (peer, "SLOW_IDLE_TIMEOUT_SECONDS"),
     ):
         assert hasattr(module, name), f"{module.__name__} has no {name}"
-        setattr(module, name, 2 * TIMEOUT_SECONDS)
+        setattr(module, name, 2 * SCRIPT_SECONDS)

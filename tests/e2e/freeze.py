@@ -13,8 +13,9 @@ from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.keystore import load_keys
-from tests.e2e.rooms import PHONE, TIMEOUT_MS, on_loopback
+from tests.e2e.rooms import PHONE, on_loopback
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.hangs import TIMEOUT_MS
 from tests.harness.ports import free_ports
 from tests.node.processes import ROOT, UNTIMED_RULES, read_files
 from tests.node.web.apps import App, State, roll_once, running_app

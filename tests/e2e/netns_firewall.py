@@ -63,6 +63,7 @@ class Laptop(App):
 
     def open_page(self, browser: Browser) -> Page:
         page = browser.new_page(viewport={"width": 1280, "height": 800})
+        page.set_default_timeout(TIMEOUT_SECONDS * 1000)
         page.goto(self.link)
         return page
 

@@ -26,9 +26,9 @@ from consensus.encoding import encode
 from node.control.control_socket import ControlClient
 from node.network.invite import parse_invite
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.homes import (
     SERVER_IPS,
-    TIMEOUT_SECONDS,
     Home,
     Internet,
     Player,

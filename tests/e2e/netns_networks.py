@@ -25,7 +25,8 @@ from node.network.invite_dialing import dial_inviter
 from node.network.server_checks import check_servers
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE, PUBLIC_RELAYS
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
-from tests.harness.homes import TIMEOUT_SECONDS, ip, run_in_namespace
+from tests.harness.hangs import TIMEOUT_MS
+from tests.harness.homes import ip, run_in_namespace
 from tests.harness.servers import (
     Authority,
     Server,
@@ -126,7 +127,8 @@ def expect_cause_on_pages(network: Network, cause: str, advice: str) -> None:
     with host_and_joiner(network, ()) as apps, sync_playwright() as playwright:
         arguments = (*CHROMIUM_ARGS, "--no-proxy-server")
         page = playwright.chromium.launch(executable_path=CHROMIUM, args=arguments).new_page()
-        expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+        page.set_default_timeout(TIMEOUT_MS)
+        expect.set_options(timeout=TIMEOUT_MS)
         for app, selector in zip(apps, ("p.warning", "p.error"), strict=True):
             page.goto(app.link)
             message = page.locator(selector, has_text="No relay can be reached")

@@ -52,6 +52,7 @@ def check_switch(root: Path, wired: int, wireless: int) -> None:
         chromium = stack.enter_context(sync_playwright()).chromium
         browser = chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         page = browser.new_page(viewport={"width": 1280, "height": 720}, reduced_motion="reduce")
+        page.set_default_timeout(1000 * TIMEOUT_SECONDS)
         wired_link = anna.open_lobby()["lobby"]["link"]
         assert urlsplit(wired_link).hostname == ETHERNET
         page.goto(anna.link)
@@ -67,6 +68,7 @@ def check_switch(root: Path, wired: int, wireless: int) -> None:
         (launcher := root / "phone").write_text(enter)
         launcher.chmod(0o700)
         phone = chromium.launch(executable_path=launcher, args=CHROMIUM_ARGS).new_page()
+        phone.set_default_timeout(1000 * TIMEOUT_SECONDS)
         phone.goto(scanned)
         phone.locator("#name").fill("Ben")
         phone.get_by_role("button", name="Take a seat").click()

@@ -10,9 +10,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser, Locator, Page, ViewportSize
 
-from tests.node.web.apps import TIMEOUT_SECONDS, App, running_app
+from tests.node.web.apps import App, running_app
 
-TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 CLICKS_MAX = 3
 """The most clicks from opening the app to a QR code, or to a seat in somebody's lobby."""
 LAPTOP = ViewportSize(width=1280, height=800)
@@ -66,7 +65,6 @@ class Room:
     def open(self, name: str, link: str, viewport: ViewportSize) -> Player:
         context = self._browser.new_context(viewport=viewport, reduced_motion="reduce")
         self._stack.enter_context(context)
-        context.set_default_timeout(TIMEOUT_MS)
         context.add_init_script(COUNT_CLICKS)
         page = context.new_page()
         page.on("pageerror", lambda error: self.errors.append(f"{name}: {error}"))

@@ -15,9 +15,9 @@ from node.proofs.audit import audit_data_dir
 from node.storage.config import DataDir, write_config
 from node.storage.table_file import load_table
 from node.views.table import TableView
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.processes import fetch_view
 
-SECONDS_MAX = 600
 DISABLED_TEXT = "another device is using its key"
 OTHER_HOST = "127.0.0.2:0"
 """The copy needs its own IP address, because it reuses the port of the original."""
@@ -74,7 +74,7 @@ async def test_suspended_node_stops_voting_without_a_conviction_if_its_copy_vote
     )  # fmt: skip
     nodes = prepare(plan)
     other, _, third, original = nodes
-    with trio.fail_after(SECONDS_MAX):
+    with trio.fail_after(5 * TIMEOUT_SECONDS):
         async with open_table(plan, nodes):
             await wait_for_rolls(other, 2)
             await original.stop()

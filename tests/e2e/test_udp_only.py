@@ -9,6 +9,7 @@ from node.cli.status import link_text
 from node.game.operations import Ready
 from node.game.params import encode_params
 from node.runtime.reporting import node_status, table_view
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import address_at, free_ports
 from tests.node.runtime.members import (
     PARAMS,
@@ -38,7 +39,7 @@ def shows_lossy_udp(member: MemberNode) -> bool:
 @pytest.mark.real_os("this is the one game over real UDP sockets")
 async def test_four_nodes_agree_on_a_roll_over_udp_only_with_packet_loss(tmp_path: Path) -> None:
     ports = free_ports(4)
-    with trio.fail_after(120):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             proxies = [LossyProxy(address_at(port), 0.2, max_delay=0.005) for port in ports]
             proxy_ports = [(await nursery.start(proxy.run)).port for proxy in proxies]

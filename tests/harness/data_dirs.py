@@ -21,10 +21,8 @@ from node.storage.journal import open_for_reading
 from node.storage.keystore import create_keys
 from node.storage.store import STORE_FILE, FinalBlock
 from node.storage.table_file import Table
+from tests.harness.hangs import TIMEOUT_SECONDS
 from transport.base import Address
-
-PLAY_TIMEOUT_SECONDS = 30
-"""Time allowed for a node to start and to play a few hundred blocks alone."""
 
 
 def create_data_dirs(roots: Sequence[Path], params: GameParams) -> tuple[Table, list[DataDir]]:
@@ -54,7 +52,7 @@ async def create_played_data_dir(root: Path, blocks: int) -> Path:
     _, (data_dir,) = create_data_dirs([root], GAME_PARAMS)
     process = NodeProcess("anna", data_dir, ("run", "--data", str(root), "--bot", "pass"))
     await process.start()
-    with trio.fail_after(PLAY_TIMEOUT_SECONDS):
+    with trio.fail_after(TIMEOUT_SECONDS):
         while _read_height(process.table_root) < blocks:  # noqa: ASYNC110
             await trio.sleep(0.05)
     await process.stop()

@@ -28,12 +28,11 @@ from node.game.receipts import ReceiptCode
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
 from node.views.table import TableView
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.netem import delay_device
 
 SERVER_IPS = ("11.0.0.1", "11.0.0.2")
 DELAY_SECONDS = 0.02
-TIMEOUT_SECONDS = 60
-"""Limit of each wait. It only ends a run that has failed, so it allows for a busy machine."""
 POLL_SECONDS = 0.02
 LOG_TAIL_CHARS = 4_000
 

@@ -21,12 +21,12 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
 from cryptography.x509.oid import NameOID
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from transport.base import Address
 
 LOOPBACK = "127.0.0.1"
 USER = "player"
 """The user name at a broker that requires a password."""
-START_TIMEOUT_SECONDS = 30
 POLL_SECONDS = 0.02
 BINDING_REQUEST = bytes.fromhex("000100002112a442") + bytes(12)
 PACKAGES = {
@@ -169,7 +169,7 @@ def running_server(
         )
     server = Server(address, url, process, log)
     try:
-        deadline = time.monotonic() + START_TIMEOUT_SECONDS
+        deadline = time.monotonic() + TIMEOUT_SECONDS
         while not is_ready(address):
             is_starting = process.poll() is None and time.monotonic() < deadline
             assert is_starting, f"{command[0]} did not start:\n{log.read_text()}"

@@ -22,13 +22,13 @@ from node.game.operations import Operation, PlaceBet, Ready, Roll
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir, write_config
 from tests.harness.crowd_phones import Code, Guest
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_ports
 
 ROOT = Path(__file__).parents[2]
 SHORT_MATCH = ("--preset", "match", "--rule", "hands=1", "--rule", "betting_min_ms=0")
 NO_COUNTDOWN = {"auto_start.COUNTDOWN_MS": 0}
 RETRY_SECONDS = 0.05
-START_SECONDS = 60
 
 
 class UnattendedServer:
@@ -49,7 +49,7 @@ class UnattendedServer:
     def next_secret(self) -> str:
         """Wait for the next link that the process prints, and return its secret."""
         assert self.process.stdout is not None
-        watchdog = threading.Timer(START_SECONDS, self.process.kill)
+        watchdog = threading.Timer(TIMEOUT_SECONDS, self.process.kill)
         watchdog.start()
         line = self.process.stdout.readline()
         watchdog.cancel()
@@ -124,7 +124,10 @@ class Cluster:
     @property
     def invite(self) -> str:
         """The invite in the host's log, once it is there."""
-        log, deadline = self.data_dir(0).root.with_suffix(".log"), time.monotonic() + START_SECONDS
+        log, deadline = (
+            self.data_dir(0).root.with_suffix(".log"),
+            time.monotonic() + TIMEOUT_SECONDS,
+        )
         while not (found := re.search(r"with this invite: (\S+)", log.read_text("utf-8"))):
             assert time.monotonic() < deadline, "the host has logged no invite"
             time.sleep(RETRY_SECONDS)

@@ -20,6 +20,7 @@ from node.storage.config import Config, DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
 from node.views.table import TableView
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import address_at, on_host_of
 from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
 from transport.base import Address
@@ -77,11 +78,11 @@ async def run_node(
 
 @asynccontextmanager
 async def solo_node(data_dir: DataDir, sessions: int = 1) -> AsyncIterator[Node]:
-    """Yield the node of a one-member table, which is the same each time. Fail after 30 seconds."""
+    """Yield the node of a one-member table, which is the same each time."""
     params = GameParams(betting_min_ms=0, max_sessions=sessions)
     table, keys, _ = make_table(1, ports=[0], params=encode_params(params))
     table = Table(table.descriptor, table.accepts, ((f"{HOST}:0",),))
-    with trio.fail_after(30):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with running_node(data_dir, table, keys[0]) as node:
             yield node
 

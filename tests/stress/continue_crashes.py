@@ -40,6 +40,7 @@ from node.storage.table_file import Table, load_table, params_of
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.views.table import TableView
 from tests.harness.data_dirs import create_data_dirs
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.stress.crash_points import OnSweep
 from tests.stress.crash_recovery import (
     INJECTED_CALL,
@@ -51,7 +52,6 @@ from tests.stress.fork_server import ForkServer, is_traced, open_fork_server
 
 PARAMS = GameParams(betting_min_ms=0, betting_max_ms=600_000)
 """Table parameters under which the shooter may roll at once, and no timer rolls during a trial."""
-TRIAL_TIMEOUT_SECONDS = 90
 POLL_SECONDS = 0.05
 TABLES = 4
 """Number of trials that run at a time. A trial spends most of its time waiting for timers."""
@@ -317,10 +317,10 @@ async def open_stalled_table(root: Path) -> AsyncIterator[StalledTable]:
 @asynccontextmanager
 async def _deadline(problem: str) -> AsyncIterator[None]:
     """Raise `InvariantViolationError` about `problem` if the block does not finish in time."""
-    with trio.move_on_after(TRIAL_TIMEOUT_SECONDS) as timeout:
+    with trio.move_on_after(TIMEOUT_SECONDS) as timeout:
         yield
     if timeout.cancelled_caught:
-        raise InvariantViolationError(f"liveness: {problem} in {TRIAL_TIMEOUT_SECONDS} s")
+        raise InvariantViolationError(f"liveness: {problem} in {TIMEOUT_SECONDS} s")
 
 
 async def _poll(

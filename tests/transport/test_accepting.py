@@ -6,6 +6,7 @@ from contextlib import ExitStack
 import pytest
 import trio
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from transport.accepting import BatchListener
 
 WAITING = 100
@@ -15,7 +16,8 @@ async def listener_with_queue(stack: ExitStack) -> tuple[trio.SocketListener, li
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = listener.socket.getsockname()
     return listener, [
-        stack.enter_context(socket.create_connection(address, 10)) for _ in range(WAITING)
+        stack.enter_context(socket.create_connection(address, TIMEOUT_SECONDS))
+        for _ in range(WAITING)
     ]
 
 
@@ -43,7 +45,7 @@ async def test_connections_are_shed_only_while_the_queue_is_longer_than_a_batch(
             assert {client.recv(1) for client in clients[61:]} == {b""}
             for _ in range(2):
                 stack.enter_context(socket.create_connection(plain.socket.getsockname()))
-            with trio.fail_after(10):
+            with trio.fail_after(TIMEOUT_SECONDS):
                 for _ in range(2):
                     stack.enter_context((await listener.accept()).socket)
 

@@ -7,6 +7,7 @@ import sys
 import pytest
 import trio
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from transport.asyncio_thread import asyncio_thread
 from transport.ble.asyncio_bridge import ConnectedDevice
 
@@ -34,7 +35,9 @@ for steps in range(10):
 def test_thread_ends_if_it_is_cancelled_while_it_starts() -> None:
     """Uses a process, because nothing could cancel the wait for a thread that hangs."""
     command = [sys.executable, "-c", CANCEL_AT_EACH_STEP]
-    result = subprocess.run(command, check=False, capture_output=True, text=True, timeout=60)
+    result = subprocess.run(
+        command, check=False, capture_output=True, text=True, timeout=TIMEOUT_SECONDS
+    )
     assert (result.returncode, result.stderr) == (0, "")
 
 

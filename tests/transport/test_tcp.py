@@ -12,6 +12,7 @@ import trio
 import trio.testing
 
 from node.system import IS_WINDOWS
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address
 from tests.transport.links import STRANGER, TABLE, A, B, accept_any, credentials
 from transport import endpoint
@@ -20,8 +21,6 @@ from transport.endpoint import HALF_OPEN_PER_NETWORK_MAX, LinkListener, dial, di
 from transport.framing import join_frames
 from transport.link import Link
 from transport.stream_carrier import StreamCarrier
-
-SECONDS_MAX = 10
 
 
 async def echo(link: Link) -> None:
@@ -39,7 +38,7 @@ async def running_listener(
 ) -> AsyncIterator[tuple[Address, Counters]]:
     """Run B's listener on a free port. On exit, check that it still accepts a link from A."""
     counters = Counters()
-    with trio.fail_after(SECONDS_MAX):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             (address, *_) = await nursery.start(
                 LinkListener(credentials(B), TABLE, roster, counters, handler, is_member).serve,
@@ -442,7 +441,7 @@ async def test_exception_in_a_link_handler_closes_only_that_link(
 async def test_cancelling_a_dial_closes_its_tcp_connection() -> None:
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = Address(*listener.socket.getsockname())
-    with trio.fail_after(SECONDS_MAX):
+    with trio.fail_after(TIMEOUT_SECONDS):
         with trio.move_on_after(0.05):
             await connect(address)
         stream = await listener.accept()
@@ -464,7 +463,7 @@ async def test_listener_accepts_ipv6_and_groups_addresses_by_64_bit_prefix() -> 
     except OSError:
         pytest.skip("no IPv6 here")
     await listener.aclose()
-    with trio.fail_after(SECONDS_MAX):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             link_listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
             (address, *_) = await nursery.start(link_listener.serve, Address("::1", 0))
@@ -551,7 +550,7 @@ async def link_with_paused_reader() -> AsyncIterator[
             frames += await opened[0].receive()
         return frames
 
-    with trio.fail_after(SECONDS_MAX):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             (address, *_) = await nursery.start(
                 LinkListener(credentials(B), TABLE, accept_any, Counters(), hold_link).serve,

@@ -20,6 +20,7 @@ from netsim.__main__ import main
 from netsim.runner import dask_sweep
 from netsim.runner.sweep import Sweep, run_sweep
 from node.errors import OperatorError
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address
 from tests.netsim.scenarios import SHORT_SCENARIO
 
@@ -54,7 +55,7 @@ def dask_cores() -> int:
 
 
 def wait_until(condition: Callable[[], object]) -> None:
-    deadline = time.monotonic() + 90
+    deadline = time.monotonic() + TIMEOUT_SECONDS
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.05)
@@ -132,7 +133,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
 
 def finish(sweep: "subprocess.Popen[str]") -> tuple[dict[str, Any], list[tuple[Any, ...]]]:
     """Wait for a sweep, and return its summary and the rows of its seeds, without real times."""
-    out, err = sweep.communicate(timeout=120)
+    out, err = sweep.communicate(timeout=TIMEOUT_SECONDS)
     assert out, err
     summary = json.loads(out)
     with closing(sqlite3.connect(Path(summary["run"], "results.sqlite"))) as db:

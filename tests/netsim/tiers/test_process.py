@@ -25,6 +25,7 @@ from netsim.scenario.schema import ScenarioError, parse_scenario
 from netsim.tiers.process.proxies import LOOPBACK, Proxies
 from node.results.inspection import read_node_summary
 from node.storage.config import TableDir
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.netsim.command import run_netsim
 from tests.node.processes import table_root
 
@@ -49,7 +50,6 @@ fault = [
 """
 )
 """The fourth bot bets on the field, so a bet is settled whatever the dice show."""
-TIMEOUT_SECONDS = 60
 
 
 @pytest.mark.process

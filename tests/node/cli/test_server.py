@@ -7,11 +7,10 @@ from pathlib import Path
 import pytest
 
 from tests.harness.proxies import SERVER_FILES
-from tests.namespaces import UNSHARE_PREFIX
+from tests.namespaces import SCRIPT_SECONDS, UNSHARE_PREFIX
 from tests.node.processes import ROOT
 
 pytestmark = pytest.mark.posix("systemd")
-TIMEOUT_SECONDS = 300
 
 
 @pytest.mark.process
@@ -33,7 +32,7 @@ def test_systemd_finds_the_unit_valid_and_hardened(tmp_path: Path) -> None:
 @pytest.mark.parametrize("case", ["host", "app"])
 def test_confined_server_without_a_network_serves_phones(case: str, tmp_path: Path) -> None:
     script = [sys.executable, "-m", "tests.node.cli.netns_server", case, str(tmp_path)]
-    subprocess.run([*UNSHARE_PREFIX, *script], cwd=ROOT, check=True, timeout=TIMEOUT_SECONDS)
+    subprocess.run([*UNSHARE_PREFIX, *script], cwd=ROOT, check=True, timeout=SCRIPT_SECONDS)
 
 
 @pytest.mark.namespace
@@ -48,4 +47,4 @@ def test_discovery_and_memory_limit_need_neither_loopback_nor_proc() -> None:
     """
     hide_proc = "sh", "-c", 'mount -t tmpfs tmpfs /proc && exec "$@"', "sh"
     command = ["unshare", "-rnm", *hide_proc, sys.executable, "-c", code]
-    subprocess.run(command, cwd=ROOT, check=True, timeout=TIMEOUT_SECONDS)
+    subprocess.run(command, cwd=ROOT, check=True, timeout=SCRIPT_SECONDS)

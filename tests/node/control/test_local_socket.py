@@ -14,6 +14,7 @@ import trio
 from node.control import local_socket
 from node.control.local_socket import LOOPBACK, UNAUTHENTICATED_MAX, connect_local, serve_local
 from node.errors import OperatorError
+from tests.harness.hangs import TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.real_os("sockets and their files are the subject")
 
@@ -49,7 +50,7 @@ async def serving(path: Path) -> AsyncIterator[None]:
     async def greet(stream: trio.SocketStream) -> None:
         await stream.send_all(GREETING)
 
-    with trio.fail_after(30):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             await nursery.start(serve_local, path, greet)
             yield

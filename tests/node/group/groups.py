@@ -27,12 +27,12 @@ from node.storage.keystore import Keys
 from node.storage.table_file import Table, member_of, sign_join
 from node.views.lobby import LobbyView
 from node.views.table import TableView
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address, on_host_of
 
 PARAMS = GameParams(
     buy_in=1_000, betting_min_ms=0, betting_max_ms=TIMER_MS_MAX, absent_ms=TIMER_MS_MAX
 )
-TIMEOUT_SECONDS = 90
 PLAN = NewTable(name="Friday", params=encode_params(PARAMS))
 
 

@@ -17,6 +17,7 @@ from node.network.nat_traversal import NatTraversal
 from node.replica.effects import PeerId
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import address_at, on_host_of
 from tests.node.tables import make_mesh, make_table
 from transport.base import Address
@@ -104,10 +105,10 @@ class MeshPeer:
 async def running_meshes(
     size: int, *, start: Sequence[int] | None = None, **kwargs: Any
 ) -> AsyncIterator[tuple[list[MeshPeer], trio.Nursery]]:
-    """Run the meshes of all members, or of those in `start`. Fail after 20 seconds."""
+    """Run the meshes of all members, or of those in `start`."""
     table, keys, ports = make_table(size, **kwargs)
     peers = [MeshPeer(table, keys[i], i, ports[i]) for i in range(size)]
-    with trio.fail_after(20):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             for index in range(size) if start is None else start:
                 await nursery.start(peers[index].run)

@@ -16,6 +16,7 @@ from node.network.bluetooth import BleLinks, advertised_name, scan_tables
 from node.network.invite import format_invite
 from node.network.mdns import DiscoveredTable
 from node.storage.keystore import credentials_of
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.runtimes import play
 from tests.node.group.groups import party, start
 from tests.node.network.netns_lan import TerminalPlayer
@@ -126,7 +127,7 @@ def play_over_bluetooth(root: Path, first_bus: str, second_bus: str) -> None:
     ben.wait_for_output("anna takes a seat")
     for player in (anna, ben):
         player.type_line("quit")
-        assert player.process.wait(60) == 0
+        assert player.process.wait(TIMEOUT_SECONDS) == 0
 
 
 @pytest.mark.slow

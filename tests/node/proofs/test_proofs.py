@@ -46,6 +46,7 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, FinalBlock, _Manifest, _put_meta
 from tests.harness.data_dirs import chain_of_records
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.game.real_games import MATCH
 from tests.node.processes import ROOT, command, run_checked, table_root
 from tests.node.signed_table import SignedTable
@@ -387,7 +388,7 @@ def test_verify_shows_its_progress_on_a_terminal(
     master_fd, slave_fd = os.openpty()
     process = subprocess.run(
         [sys.executable, "-m", "node", "verify", write_data_dir()], cwd=ROOT, check=True,
-        stdout=subprocess.PIPE, stderr=slave_fd, timeout=60,
+        stdout=subprocess.PIPE, stderr=slave_fd, timeout=TIMEOUT_SECONDS,
     )  # fmt: skip
     os.close(slave_fd)
     assert process.stdout.startswith(b"proved")
@@ -618,7 +619,7 @@ def test_bet_proof_from_a_node_process_verifies_from_a_file_and_from_stdin(tmp_p
     bet_list, _ = run_checked("prove", "--data", node, "--list")
     bets = (line.split("\t")[0] for line in bet_list.splitlines())
     processes = (subprocess.run(command("prove", "--data", node, "--bet", bet), cwd=ROOT,
-                                check=False, capture_output=True, timeout=60)
+                                check=False, capture_output=True, timeout=TIMEOUT_SECONDS)
                  for bet in bets)  # fmt: skip
     proof = tmp_path / "bet.proof"
     proof.write_bytes(next(process.stdout for process in processes if process.returncode == 0))
@@ -626,5 +627,6 @@ def test_bet_proof_from_a_node_process_verifies_from_a_file_and_from_stdin(tmp_p
     output, _ = run_checked("verify", "--json", proof)
     assert json.loads(output)["bet"]["player"]
     piped = subprocess.run(command("verify", "--json", "-"), cwd=ROOT, check=True,
-                           input=proof.read_bytes(), capture_output=True, timeout=60)  # fmt: skip
+                           input=proof.read_bytes(), capture_output=True,
+                           timeout=TIMEOUT_SECONDS)  # fmt: skip
     assert piped.stdout.decode() == output

@@ -25,6 +25,7 @@ from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
 from node.views.table import TableView
 from tests.harness import runtimes
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import address_at, on_host_of
 from tests.node.nodes import running_node
 from tests.node.tables import make_table
@@ -151,7 +152,7 @@ async def running_full_members(
 async def started(
     members: Sequence[MemberNode], start: Sequence[int] | None
 ) -> AsyncIterator[trio.Nursery]:
-    with trio.fail_after(30):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             for index in range(len(members)) if start is None else start:
                 await nursery.start(members[index].run)

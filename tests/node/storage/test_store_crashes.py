@@ -17,6 +17,7 @@ from node.storage import store
 from node.storage.files import lock_data_dir
 from node.storage.sqlite_wal import has_lost_commits
 from node.storage.store import NodeStore, Store
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.storage.crashed_stores import (
     FRAME_BYTES,
     batch_numbers,
@@ -151,7 +152,7 @@ def test_store_creation_on_a_full_disk_leaves_no_store_file(tmp_path: Path) -> N
     child = subprocess.run(
         ["strace", "-f", "-qq", "-o", "/dev/null", "-P", str(journal), "-e", f"inject={injection}",
          sys.executable, "-m", "tests.node.storage.store_child", str(tmp_path), "1"],
-        capture_output=True, text=True, check=False, timeout=20,
+        capture_output=True, text=True, check=False, timeout=TIMEOUT_SECONDS,
     )  # fmt: skip
     assert "OperatorError: the disk is full" in child.stderr
     assert not (tmp_path / store.STORE_FILE).exists()

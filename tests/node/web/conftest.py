@@ -27,6 +27,7 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.web.static_files import PAGE_VARIABLE, assemble_page, read_build
 from tests.fork_server import QuickPopen
+from tests.harness import hangs
 from tests.harness.ports import free_ports
 from tests.node.web.apps import App, create_player, running_app
 from tests.node.web.live_client import LiveClient
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from playwright.sync_api import Browser, BrowserContext, Page, Route, ViewportSize
 
 ROOT = Path(__file__).parents[3]
-TIMEOUT_SECONDS = 40
+TIMEOUT_SECONDS = hangs.TIMEOUT_SECONDS
 PHONE: ViewportSize = {"width": 390, "height": 760}
 CONNECTIONS_PER_BROWSER = 6
 """The number of connections that a browser opens to one server."""
@@ -291,8 +292,8 @@ def visit(browser: Browser) -> Iterator[Visit]:
     assert errors == []
 
 
-ROUNDS_MAX = 600
-"""Rounds of taps before `play_one_roll` gives up. They take at least a minute."""
+ROUNDS_MAX = 10 * TIMEOUT_SECONDS
+"""Rounds of taps before `play_one_roll` gives up. Each takes at least 0.1 s."""
 TAP_JS = """(primary, rolls) => {
   const shown = Number(document.querySelector("#dice .die")?.id.split("-")[1]);
   if (shown > (rolls ?? Infinity)) return;

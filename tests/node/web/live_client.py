@@ -9,8 +9,7 @@ from urllib.parse import urlsplit
 
 from netsim.tiers.node.live_protocol import LiveProtocol, next_document
 from node.web.state.patches import Json, assemble
-
-TIMEOUT_SECONDS = 40
+from tests.harness.hangs import TIMEOUT_SECONDS
 
 
 class LiveClient:

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.processes import UNTIMED_RULES
 from tests.node.web.apps import App
 from tests.node.web.conftest import ROOT
 
 pytestmark = [pytest.mark.extended, pytest.mark.process]
 
-RUN_SECONDS_MAX = 120
 BOT = """
 import sys
 
@@ -34,7 +34,7 @@ assert get_table.sync(client=client).view.height >= result.height
 
 def run_python(directory: Path, *arguments: str) -> None:
     command = [sys.executable, "-P", *arguments]
-    subprocess.run(command, cwd=directory, timeout=RUN_SECONDS_MAX, check=True)
+    subprocess.run(command, cwd=directory, timeout=TIMEOUT_SECONDS, check=True)
 
 
 def test_generated_client_places_a_bet(start_app: Callable[..., App], tmp_path: Path) -> None:

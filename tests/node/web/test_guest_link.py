@@ -40,7 +40,7 @@ from transport.link import Credentials
 pytestmark = pytest.mark.extended
 
 SECRET = bytes(range(16))
-SET_UP_JS = """async () => {
+SET_UP_JS = """async (timeoutMs) => {
   for (const name of ["site/noise", "site/link", "net/seat_pass", "net/patches", "verify/proof"])
     Object.assign(window, await import(`/${name}.js`));
   window.linkTo = (relays, group, node) => {
@@ -59,7 +59,7 @@ SET_UP_JS = """async () => {
   };
   window.call = async (path) => {
     const { signal } = new AbortController();
-    const deadline = Date.now() + 40_000; // A node that is still starting answers 503.
+    const deadline = Date.now() + timeoutMs; // A node that is still starting answers 503.
     for (let attempts = 10; ; ) {
       const response = await link.get(`/api/v1/${path}`, signal).catch((error) => {
         if (!attempts-- || error.name !== "TypeError") throw error;
@@ -103,7 +103,7 @@ def phone(browser: Browser, modules_build: Path) -> Iterator[Page]:
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(error.message))
         page.goto(f"http://127.0.0.1:{server.server_port}/lib/")
-        page.evaluate(SET_UP_JS)
+        page.evaluate(SET_UP_JS, TIMEOUT_SECONDS * 1000)
         yield page
         server.shutdown()
     assert errors == []

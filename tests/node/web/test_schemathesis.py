@@ -10,6 +10,7 @@ from urllib.parse import urlsplit
 import pytest
 
 from node.web.api.routes import API
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.web.apps import App, running_app
 from tests.node.web.conftest import ROOT
 
@@ -17,7 +18,7 @@ pytestmark = [pytest.mark.extended, pytest.mark.process]
 
 EXAMPLES = 10
 """Random requests for each route, beside those for the limits of each field."""
-RUN_SECONDS_MAX = 600
+RUN_SECONDS_MAX = 5 * TIMEOUT_SECONDS
 CLOSES_TABLE = "^(GoHome|LeaveTable|Quit)$"
 """The routes after which no other would reach the table. The test at Home includes all but Quit."""
 CONFIG = """

@@ -9,6 +9,7 @@ from bleak import BleakClient
 
 pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.transport.ble.streams import (
     NAME,
     OTHER_NAME,
@@ -262,7 +263,7 @@ async def test_ble_connection_closes_when_its_send_or_receive_queue_overflows(
         if direction == "out":
             for _ in range(1000):
                 connection.send(b"chunk")
-        with trio.fail_after(5):
+        with trio.fail_after(TIMEOUT_SECONDS):
             await wait_until(lambda: not devices)
         assert disconnects
         assert connection.is_closed

@@ -25,6 +25,7 @@ import trio
 from dbus_fast import Variant
 from dbus_fast.aio import MessageBus
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.transport.ble.bluez_daemon import ADAPTER, ADAPTER_PATH, OBJECTS, PROPERTIES, BluezDaemon
 from transport.asyncio_thread import asyncio_thread
 from transport.ble.adapter import Bluetooth
@@ -165,8 +166,8 @@ async def open_adapters(radio: Radio) -> AsyncIterator[tuple[list[Bluetooth], tr
 async def computers(
     count: int,
 ) -> AsyncIterator[tuple[VirtualRadio, list[Bluetooth], trio.Nursery]]:
-    """Yield a radio, `count` adapters in range of each other, and a nursery. Fails after 90 s."""
-    with virtual_radio(count) as radio, trio.fail_after(90):
+    """Yield a radio, `count` adapters in range of each other, and a nursery."""
+    with virtual_radio(count) as radio, trio.fail_after(TIMEOUT_SECONDS):
         async with open_adapters(radio) as (adapters, nursery):
             yield radio, adapters, nursery
 

@@ -10,6 +10,7 @@ import pytest
 import trio
 import trio.lowlevel
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address
 from tests.namespaces import run_script
 from tests.node.group.lobbies import run_in_virtual_time
@@ -38,8 +39,6 @@ from transport.udp.connection import (
 )
 from transport.udp.sockets import UdpSocket
 
-SECONDS_MAX = 20
-
 
 @pytest.fixture(params=[True, False] if features.HAS_REUSEPORT else [False])
 def either_socket(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -62,7 +61,7 @@ async def udp_link(
     Yields the link, the proxy and the listener's counters.
     """
     counters = Counters()
-    with trio.fail_after(SECONDS_MAX):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             listener = LinkListener(credentials(B), TABLE, accept_any, counters, echo)
             (target, *_) = await nursery.start(listener.serve, free_address())
@@ -130,7 +129,7 @@ async def test_frames_sent_before_close_arrive_despite_packet_loss() -> None:
         assert error.value.fault is LinkFault.CLOSED
         ended.set()
 
-    with trio.fail_after(SECONDS_MAX):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), collect)
             (target, *_) = await nursery.start(listener.serve, free_address())
@@ -331,7 +330,7 @@ async def test_dialing_an_unresponsive_address_sends_a_limited_number_of_datagra
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as victim:
         await victim.bind(("127.0.0.1", 0))
         with (
-            trio.fail_after(SECONDS_MAX),
+            trio.fail_after(TIMEOUT_SECONDS),
             pytest.raises(OSError, match="no response to UDP handshake"),
         ):
             await udp.connect(Address(*victim.getsockname()))
@@ -367,7 +366,7 @@ async def test_udp_listener_survives_running_out_of_file_descriptors() -> None:
 @pytest.mark.slow
 @pytest.mark.usefixtures("either_socket")
 async def test_listener_discovers_its_observed_address_and_dials_from_its_listening_port() -> None:
-    with trio.fail_after(SECONDS_MAX):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             listeners, addresses = [], []
             for keys in (A, B):
@@ -418,7 +417,7 @@ async def test_address_cookie_expires_after_at_most_two_minutes(
 @pytest.mark.posix("needs a socket for each stream")
 async def test_junk_datagrams_sent_to_the_listening_port_cause_no_loss_on_an_open_link() -> None:
     """Each link has its own socket, and the listener reads junk only a quarter of the time."""
-    with trio.fail_after(SECONDS_MAX):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             listener = LinkListener(credentials(B), TABLE, accept_any, Counters(), echo)
             (target, *_) = await nursery.start(listener.serve, free_address())

@@ -8,6 +8,7 @@ import pytest
 import trio
 from hypothesis import given, strategies as st
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address
 from tests.harness.servers import LOOPBACK, Server
 from transport.base import Address
@@ -38,7 +39,7 @@ def mapping(transaction: bytes, address: Address) -> bytes:
 async def listening() -> AsyncIterator[tuple[UdpListener, Address]]:
     address = free_address()
     listener = UdpListener(address, lambda stream, _: stream.abort())
-    with trio.fail_after(20):
+    with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(listener.serve)
             yield listener, address
