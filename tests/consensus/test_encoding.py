@@ -4,7 +4,6 @@ import hashlib
 import json
 import subprocess
 import sys
-import time
 import tracemalloc
 from contextlib import suppress
 from pathlib import Path
@@ -27,6 +26,7 @@ from consensus.encoding import (
     encode,
     encode_array,
 )
+from tests.work import count_lines
 
 values: st.SearchStrategy[Value] = st.recursive(
     st.integers(0, INT_MAX) | st.binary(max_size=40) | st.text(max_size=20),
@@ -251,16 +251,16 @@ def array_of(item: bytes, size: int) -> bytes:
     ],
 )
 def test_one_megabyte_decoding_bomb_is_rejected_with_bounded_time_and_memory(bomb: bytes) -> None:
+    def reject() -> None:
+        with pytest.raises(DecodeError):
+            decode(bomb)
+
     tracemalloc.start()
-    start = time.process_time()
-    with pytest.raises(DecodeError):
-        decode(bomb)
-    seconds = time.process_time() - start
+    reject()
     _, peak = tracemalloc.get_traced_memory()
     tracemalloc.stop()
     assert peak < 8 * MEGABYTE
-    # Measured: 0.02 s with memory tracing. Building the items would take 0.4 s without it.
-    assert seconds < 1
+    assert count_lines(reject) < 12 * ITEMS_MAX
 
 
 def test_value_at_the_item_limit_is_accepted_and_one_more_item_is_rejected() -> None:

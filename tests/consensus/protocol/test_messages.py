@@ -4,14 +4,13 @@ The test vectors for each message are checked in tests/wire.
 """
 
 import random
-import time
 
 import msgspec
 import pytest
 from hypothesis import given, strategies as st
 
 from consensus.crypto.merkle import MerkleTree, verify_proof
-from consensus.encoding import DecodeError, Value, decode, encode
+from consensus.encoding import ITEMS_MAX, DecodeError, Value, decode, encode
 from consensus.protocol.messages import (
     ACTION_BYTES_MAX,
     ENVELOPE_TYPES,
@@ -35,6 +34,7 @@ from consensus.protocol.messages import (
     parse_frame,
     vote_payload,
 )
+from tests.work import count_lines
 
 BODY = Body(b"cert", (b"skip",), (b"item",), (b"action", b"other"))
 values: st.SearchStrategy[Value] = st.recursive(
@@ -158,10 +158,12 @@ def test_one_megabyte_frame_of_tiny_items_is_rejected_quickly(
 ) -> None:
     count = (MESSAGE_BYTES_MAX - 6) // len(item)
     data = bytes((frame_type,)) + b"\x9a" + count.to_bytes(4, "big") + item * count
-    start = time.process_time()
-    with pytest.raises(DecodeError):
-        parse_frame(data)
-    assert time.process_time() - start < 0.5  # measured: 0.006 s
+
+    def reject() -> None:
+        with pytest.raises(DecodeError):
+            parse_frame(data)
+
+    assert count_lines(reject) < 12 * ITEMS_MAX
 
 
 def test_body_hash_depends_on_every_part_of_the_body_and_its_position() -> None:

@@ -1,12 +1,12 @@
 """Attacks on what lies between the mechanisms of a group, with real nodes (PROTOCOL 15)."""
 
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
 import trio
 from msgspec.structs import replace
-from trio.testing import MockClock
 
 from netsim.cluster.genesis import build_signed_table
 from node.control.api import Caller, Handled
@@ -40,6 +40,7 @@ from tests.node.group.hostile_hosts import GROUP, MAL, hostile_host
 from tests.node.group.lobbies import RawPeer, visit
 from tests.node.group.peer_links import ANN, open_links
 from tests.node.nodes import until
+from tests.work import cpu_time_from_lines
 from transport.base import Counters, parse_address
 from transport.endpoint import NON_MEMBER_LINKS_MAX, dial
 
@@ -254,21 +255,17 @@ def costly_frames(sender: Computer, count: int) -> list[bytes]:
     return [presence_frame(replace(presence, serial=serial)) for serial in range(count)]
 
 
-def test_strangers_together_get_a_small_share_of_the_time_for_their_presences() -> None:
-    async def flood() -> float:
-        async with open_links() as links, trio.open_nursery() as nursery:
-            frames = costly_frames(ANN, 100)
-            for ann, _ in [await links.connect() for _ in range(2)]:
-                nursery.start_soon(ann.link.send, frames)
-            started = time.process_time()
+async def test_strangers_together_get_a_small_share_of_the_time_for_their_presences() -> None:
+    async with open_links() as links, trio.open_nursery() as nursery:
+        frames = costly_frames(ANN, 100)
+        for ann, _ in [await links.connect() for _ in range(2)]:
+            nursery.start_soon(ann.link.send, frames)
+        with cpu_time_from_lines():
             await trio.sleep(9)
-            nursery.cancel_scope.cancel()
-        return (time.process_time() - started) / 9
-
-    assert trio.run(flood, clock=MockClock(autojump_threshold=0.02)) < 0.2
+            assert time.thread_time() / 9 < 0.2
+        nursery.cancel_scope.cancel()
 
 
-@pytest.mark.real_os("computing takes no simulated time")
 async def test_member_gets_a_small_share_of_the_time_for_its_presences(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, mal = await group.table("Ann", "Mal")
@@ -278,12 +275,18 @@ async def test_member_gets_a_small_share_of_the_time_for_its_presences(tmp_path:
         address = parse_address(invite.addresses[0])
         link = await dial(address, credentials, invite.group, lambda _: True, Counters())
         group.nursery.start_soon(RawPeer(link, mal.keys, "Mal").run)
-        frames = costly_frames(Computer(member_of(mal.keys, "Mal")), 20)
+        frames = costly_frames(Computer(member_of(mal.keys, "Mal")), 12)
         presences = opened.place.group.peers.presences
-        started, cpu_started = trio.current_time(), time.process_time()
-        await link.send(frames)
-        await until(lambda: any(presence.serial == 19 for presence in presences().values()))
-        assert time.process_time() - cpu_started < (trio.current_time() - started) / 4
+
+        def has_arrived(serial: int) -> bool:
+            return any(each.serial == serial and each.answer for each in presences().values())
+
+        started = trio.current_time()
+        with cpu_time_from_lines():
+            for serial, frame in enumerate(frames):  # A node pauses only between batches.
+                await link.send([frame])
+                await until(partial(has_arrived, serial))
+            assert time.thread_time() < (trio.current_time() - started) / 4
 
 
 async def test_no_link_leads_back_to_a_table_that_the_player_has_continued(
