@@ -1,28 +1,28 @@
 """Timeouts count only the time in which the process was running, not time spent suspended."""
 
-import os
 import signal
 import subprocess
 import sys
 import time
 
+import psutil
 import pytest
 
 from node import clock as clock_module
 from node.clock import STEP_SECONDS_MAX, RunningClock
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import wait_until
 
-STOPPED_SECONDS = 3.2
-WAIT_SCRIPT = """
-import sys, trio
+SUSPEND_SCRIPT = """
+import os, signal, trio
 from node.app.signals import run_until_ended
 
-async def wait():
-    with trio.move_on_after(3) as timeout:
-        print("ready", flush=True)
-        await trio.to_thread.run_sync(sys.stdin.readline, abandon_on_cancel=True)
-    print(timeout.cancelled_caught, flush=True)
+async def suspend():
+    before = trio.current_time()
+    os.kill(os.getpid(), signal.SIGSTOP)
+    print(trio.current_time() - before)
 
-run_until_ended(wait)
+run_until_ended(suspend)
 """
 
 
@@ -43,21 +43,11 @@ def test_running_clock_caps_a_large_step_of_the_monotonic_clock(
 @pytest.mark.posix("suspends a process with a signal")
 @pytest.mark.process
 @pytest.mark.slow
-def test_input_that_arrives_while_process_is_suspended_does_not_time_out() -> None:
-    process = subprocess.Popen(
-        [sys.executable, "-c", WAIT_SCRIPT],
-        stdin=subprocess.PIPE,
-        stdout=subprocess.PIPE,
-        text=True,
-    )
-    assert process.stdin is not None
-    assert process.stdout is not None
-    with process:
-        assert process.stdout.readline() == "ready\n"
-        os.kill(process.pid, signal.Signals["SIGSTOP"])
-        with pytest.raises(subprocess.TimeoutExpired):
-            process.wait(STOPPED_SECONDS)
-        process.stdin.write("here\n")
-        process.stdin.flush()
-        os.kill(process.pid, signal.Signals["SIGCONT"])
-        assert process.stdout.readline() == "False\n"
+def test_commands_run_on_a_clock_that_skips_a_suspension() -> None:
+    command = [sys.executable, "-c", SUSPEND_SCRIPT]
+    with subprocess.Popen(command, stdout=subprocess.PIPE, text=True) as process:
+        wait_until(lambda: psutil.Process(process.pid).status() == psutil.STATUS_STOPPED)
+        time.sleep(STEP_SECONDS_MAX + 0.1)
+        process.send_signal(signal.Signals["SIGCONT"])
+        output, _ = process.communicate(timeout=TIMEOUT_SECONDS)
+    assert float(output) == pytest.approx(STEP_SECONDS_MAX)

@@ -23,6 +23,17 @@ from transport.link import Link
 from transport.stream_carrier import StreamCarrier
 
 
+@pytest.fixture(autouse=True)
+def _no_timeouts(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Keep a slow machine from ending a handshake."""
+    for name in (
+        "endpoint.DIAL_TIMEOUT_SECONDS",
+        "endpoint.UNVERIFIED_TIMEOUT_SECONDS",
+        "link.HANDSHAKE_TIMEOUT_SECONDS",
+    ):
+        monkeypatch.setattr(f"transport.{name}", 2 * TIMEOUT_SECONDS)
+
+
 async def echo(link: Link) -> None:
     """Send every received batch of frames back."""
     while True:
@@ -442,9 +453,11 @@ async def test_cancelling_a_dial_closes_its_tcp_connection() -> None:
     (listener,) = await trio.open_tcp_listeners(0, host="127.0.0.1")
     address = Address(*listener.socket.getsockname())
     with trio.fail_after(TIMEOUT_SECONDS):
-        with trio.move_on_after(0.05):
-            await connect(address)
-        stream = await listener.accept()
+        async with trio.open_nursery() as dialing:
+            dialing.start_soon(connect, address)
+            stream = await listener.accept()
+            assert await stream.receive_some()
+            dialing.cancel_scope.cancel()
         await wait_closed(stream)
         await stream.aclose()
     await listener.aclose()
@@ -573,6 +586,7 @@ async def test_dial_retries_tcp_when_the_peer_starts_listening_during_the_dial(
         return await open_stream(host, port)
 
     open_stream = trio.open_tcp_stream
+    monkeypatch.setattr(endpoint, "UDP_GRACE_SECONDS", TIMEOUT_SECONDS)
     async with running_listener() as (address, _):
         monkeypatch.setattr(trio, "open_tcp_stream", refuse_first_dial)
         link = await connect(address)

@@ -4,6 +4,7 @@ import os
 import re
 import signal
 import sqlite3
+import subprocess
 import sys
 import time
 from contextlib import closing
@@ -15,9 +16,26 @@ from node.app.standby import HEARTBEAT_SECONDS, MISSED_HEARTBEATS_MAX
 from node.recording.log_setup import LOG_FILE
 from node.storage.files import LOCK_FILE
 from node.storage.store import STORE_FILE
-from tests.node.processes import is_node_running, new_data_dir, start, table_root, wait_until
+from tests.harness.hangs import TIMEOUT_MS
+from tests.node.processes import (
+    ROOT,
+    Process,
+    is_node_running,
+    new_data_dir,
+    start,
+    table_root,
+    wait_until,
+)
 
 pytestmark = [pytest.mark.process, pytest.mark.posix("fork")]
+
+PATIENT_NODE = f"""
+from node.__main__ import main
+from node.storage import sqlite_connection
+sqlite_connection.BUSY_TIMEOUT_MS = {TIMEOUT_MS}
+main()
+"""
+"""Runs `bitcraps`, but waits for a locked database until the test releases it."""
 
 
 def lock_holder(data_dir: Path) -> int:
@@ -69,16 +87,15 @@ def test_slow_startup_is_not_mistaken_for_a_hang(tmp_path: Path) -> None:
     with start("host", "--data", anna, "--name", "alone", "--seats", 1) as host:
         wait_until(lambda: is_node_running(anna))
         host.terminate()
-    with (
-        closing(sqlite3.connect(table_root(anna) / STORE_FILE, isolation_level=None)) as blocker,
-        start("run", "--standby", "--exit-on-eof", "--data", anna) as node,
-    ):
+    command = [sys.executable, "-c", PATIENT_NODE, "run", "--standby", "--exit-on-eof"]
+    with closing(sqlite3.connect(table_root(anna) / STORE_FILE, isolation_level=None)) as blocker:
         blocker.execute("BEGIN IMMEDIATE")  # blocks the node's startup
-        wait_until(lambda: lock_holder(anna) == node.pid)
-        time.sleep(MISSED_HEARTBEATS_MAX * HEARTBEAT_SECONDS + 0.5)
-        # A request would wait for the startup, so the log shows that only the host has started.
-        assert (anna / "node.log").read_text(encoding="utf-8").count("start version=") == 1
-        blocker.execute("ROLLBACK")
-        wait_until(lambda: is_node_running(anna))
-        assert lock_holder(anna) == node.pid
-        node.terminate()
+        with Process([*command, "--data", str(anna)], cwd=ROOT, stdin=subprocess.PIPE) as node:
+            wait_until(lambda: lock_holder(anna) == node.pid)
+            time.sleep(MISSED_HEARTBEATS_MAX * HEARTBEAT_SECONDS + 0.5)
+            # A request would wait for the startup, so the log shows that only the host has started.
+            assert (anna / LOG_FILE).read_text(encoding="utf-8").count("start version=") == 1
+            blocker.execute("ROLLBACK")
+            wait_until(lambda: is_node_running(anna))
+            assert lock_holder(anna) == node.pid
+            node.terminate()

@@ -36,7 +36,8 @@ def run_in_virtual_time(
 ) -> None:
     """Run a test in virtual time, and fail it after `seconds_max` virtual seconds.
 
-    Pass this function to `pytest.mark.trio` as its `run` argument.
+    Pass this function to `pytest.mark.trio` as its `run` argument. Sockets are real, but no timer
+    expires while the test computes. The clock does not wait for threads or other processes.
     """
 
     async def run_with_timeout() -> None:

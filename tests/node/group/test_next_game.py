@@ -1,6 +1,7 @@
 """Nodes with data directories that go from a stopped table to the next one."""
 
 import shutil
+import threading
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
 from pathlib import Path
@@ -12,9 +13,11 @@ import trio.testing
 from node.control.control import Control
 from node.control.requests import DecideRequest, GetDiagnosis, NextGame
 from node.errors import OperatorError
+from node.game.odds import validate_house_edge
 from node.game.operations import Sit
 from node.game.params import GameParams, encode_params
 from node.game.registry import CHECKING_EDGES
+from node.game.rules import GameRules
 from node.group.lobby import continuing_terms
 from node.group.stall_watch import STALL_SECONDS
 from node.group.stored_tables import store_new_table
@@ -117,8 +120,15 @@ async def test_next_table_of_a_hall_is_a_hall(tmp_path: Path, request_: NextGame
 
 @pytest.mark.real_os("the screen changes while a worker thread computes")
 async def test_view_says_so_while_the_unusual_rules_of_a_new_game_are_checked(
-    tmp_path: Path,
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    is_shown = threading.Event()
+
+    def check_once_shown(rules: GameRules, rake_bp: int) -> str | None:
+        assert is_shown.wait(TIMEOUT_SECONDS)
+        return validate_house_edge(rules, rake_bp)
+
+    monkeypatch.setattr("node.game.registry.validate_house_edge", check_once_shown)
     table, keys, _ = make_table(1, params=encode_params(PARAMS))
     async with running(tmp_path, table, keys[0]) as own:
         node = Control(own)
@@ -132,6 +142,7 @@ async def test_view_says_so_while_the_unusual_rules_of_a_new_game_are_checked(
         async with trio.open_nursery() as nursery:
             nursery.start_soon(propose)
             view = await node.wait_for_view(lambda view: view.next_game.is_checking)
+            is_shown.set()
         assert view.next_game.text == str(CHECKING_EDGES)
         assert not (await node.view()).next_game.is_checking
 

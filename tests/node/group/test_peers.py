@@ -27,11 +27,8 @@ from node.group.presence import (
 from node.network.address_book import AddressEntry
 from node.network.frames import ServiceFrame
 from node.storage.keystore import Keys
-from tests.node.group.lobbies import run_in_virtual_time
 from tests.node.group.peer_links import ANN, BOB, open_links
 from tests.transport.links import STRANGER
-
-pytestmark = pytest.mark.trio(run=run_in_virtual_time)
 
 MEMBERS = (AddressEntry(ANN.identity, "Ann", ("x" * 80,) * 8),) * 1_200
 LARGE = Presence(ANN, answer=(Answer(members=MEMBERS),))

@@ -94,9 +94,9 @@ async def test_copy_of_a_lobby_with_another_host_does_not_hide_the_original(
             name = advertised_name(INVITE.group, key)
             bluetooth.set_table_info(name, f"{invite}\nfriday\nanna\n".encode())
             nursery.start_soon(bluetooth.advertise, name, lambda _: None)
-        while len(await scanner.scan_tables()) < len(hosts):
-            pass
-        assert len(await scan_tables(scanner)) == len(hosts)
+        while len(tables := await scan_tables(scanner)) < len(hosts):
+            pass  # A scan can end before it has heard both.
+        assert len(tables) == len(hosts)
         nursery.cancel_scope.cancel()
 
 
@@ -169,7 +169,9 @@ async def test_joiner_dials_again_after_a_connection_has_failed(
         nursery.start_soon(BleLinks(first, host, group, NO_CHAIN).receive, listener)
 
         async def answer_the_second_dial() -> None:
-            await wait_until(lambda: radio.daemons[1].dials == 2)
+            await wait_until(lambda: radio.daemons[1].dials > 0)
+            monkeypatch.setattr("transport.ble.adapter.CONNECT_TIMEOUT_SECONDS", TIMEOUT_SECONDS)
+            await wait_until(lambda: radio.daemons[1].dials > 1)
             radio.daemons[0].is_connectable = True
 
         radio.daemons[0].is_connectable = False

@@ -22,7 +22,7 @@ from node.storage.keystore import credentials_of
 from node.texts import Text
 from tests.harness.ports import free_ports
 from tests.node.group.groups import PARAMS, party
-from tests.node.group.lobbies import KEYS, run_in_virtual_time
+from tests.node.group.lobbies import KEYS
 from tests.node.network.meshes import (
     MeshPeer,
     block_direct_paths,
@@ -32,7 +32,7 @@ from tests.node.network.meshes import (
 )
 from tests.node.tables import HOST
 
-pytestmark = [pytest.mark.slow, pytest.mark.trio(run=run_in_virtual_time)]
+pytestmark = pytest.mark.slow
 
 
 @pytest.fixture(autouse=True)

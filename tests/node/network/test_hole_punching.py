@@ -17,6 +17,7 @@ from node.network.hole_punching import (
 )
 from node.network.nat_traversal import NatTraversal
 from tests.namespaces import run_script
+from tests.node.group.lobbies import run_in_virtual_time
 from tests.node.network.meshes import (
     block_direct_paths,
     channel_of,
@@ -54,6 +55,7 @@ def test_two_members_behind_symmetric_nats_connect_through_a_forwarder() -> None
 
 @pytest.mark.slow
 @pytest.mark.real_os("only on loopback is TCP dialed first")
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_hole_punching_works_when_both_members_reach_the_third_by_tcp(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -73,6 +75,7 @@ async def test_hole_punching_works_when_both_members_reach_the_third_by_tcp(
 
 
 @pytest.mark.real_os("only on loopback is TCP dialed first")
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_address_discovery_prefers_peers_linked_by_udp_over_tcp(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
@@ -114,6 +117,7 @@ async def test_address_discovery_runs_on_each_new_link_until_a_public_address_is
 
 @pytest.mark.slow
 @pytest.mark.real_os("the victim is a real UDP socket")
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_forged_observed_addresses_cannot_amplify_traffic_to_a_victim(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:

@@ -21,6 +21,7 @@ from node.network.mesh import OUTBOX_BYTES_MAX, Contact, LinkSetup, Mesh
 from node.network.peer import INBOX_FRAMES_MAX, NEW_LINKS_BURST, PeerState
 from node.replica.effects import PeerId
 from node.storage.keystore import Keys, credentials_of
+from tests.node.group.lobbies import run_in_virtual_time
 from tests.node.network.meshes import (
     MeshPeer,
     channel_of,
@@ -105,6 +106,7 @@ async def test_closed_link_is_redialed_and_both_ends_report_the_changes() -> Non
 
 @pytest.mark.posix("needs a closed port to refuse at once, but Windows retries the connection")
 @pytest.mark.real_os("only a real closed port refuses at once")
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_addresses_are_tried_in_turn_and_the_working_one_is_dialed_first_next_time(
     caplog: pytest.LogCaptureFixture,
 ) -> None:
@@ -416,6 +418,7 @@ async def test_inbox_holds_at_most_two_frames_of_the_maximum_size() -> None:
 
 @pytest.mark.slow
 @pytest.mark.real_os("the buffers of real sockets fill up")
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_peer_that_does_not_read_fills_only_its_own_send_queue() -> None:
     async with running_meshes(3, start=[0, 1]) as (peers, _nursery):
         peer, reader, _ = peers

@@ -11,6 +11,7 @@ import trio
 from node.network import upnp
 from node.network.upnp import add_port_mapping
 from tests.namespaces import run_script
+from tests.node.group.lobbies import run_in_virtual_time
 from tests.node.network.upnp_router import (
     LOOPBACK,
     SERVICE_XML,
@@ -23,6 +24,7 @@ from transport.base import Address
 pytestmark = pytest.mark.real_os("the router is found by multicast")
 
 
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_port_is_mapped_for_both_tcp_and_udp() -> None:
     router = FakeUpnpRouter("8.8.4.4")
     async with running_router(router):
@@ -36,6 +38,7 @@ async def test_port_is_mapped_for_both_tcp_and_udp() -> None:
     ("code", "port", "lease"),
     [(725, "23456", "0"), (402, "23456", "0"), (718, "23457", "3600"), (729, "23457", "3600")],
 )
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_refused_lease_or_port_gets_another_try(code: int, port: str, lease: str) -> None:
     router, protocols = FakeUpnpRouter("8.8.4.4"), ("TCP", "UDP")
     router.errors = {(protocol, 23456, 3600): code for protocol in protocols}
@@ -46,6 +49,7 @@ async def test_refused_lease_or_port_gets_another_try(code: int, port: str, leas
     assert router.deleted == [(each, port) for each in protocols]
 
 
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_renewal_keeps_the_external_port_until_another_computer_takes_it() -> None:
     router, created = FakeUpnpRouter("8.8.4.4"), upnp._Mappings()
     async with running_router(router):
@@ -57,6 +61,7 @@ async def test_renewal_keeps_the_external_port_until_another_computer_takes_it()
     assert {protocol for protocol, _ in created} == {"TCP"}
 
 
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_port_that_another_node_has_taken_over_is_not_kept_for_deletion() -> None:
     router, created = FakeUpnpRouter("8.8.4.4"), upnp._Mappings()
     async with running_router(router):
@@ -88,6 +93,7 @@ async def test_port_that_another_node_has_taken_over_is_not_kept_for_deletion() 
         ),
     ],
 )
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_mapping_fails_if_router_refuses_is_behind_nat_or_sends_an_invalid_response(
     router: FakeUpnpRouter,
 ) -> None:
@@ -100,6 +106,7 @@ async def test_mapping_fails_if_router_refuses_is_behind_nat_or_sends_an_invalid
     ("refused_action", "deleted"),
     [("", ["TCP", "UDP"]), ("AddPortMapping", []), ("DeletePortMapping", [])],
 )
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_only_the_mappings_that_the_node_has_created_are_deleted_when_it_stops(
     refused_action: str, deleted: list[str]
 ) -> None:
@@ -120,6 +127,7 @@ async def test_only_the_mappings_that_the_node_has_created_are_deleted_when_it_s
         ("UDP", 0, math.inf, ["TCP"]),
     ],
 )
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_node_that_stops_during_a_request_deletes_the_mapping_if_the_router_confirms_it(
     protocol: str, error: int, reply_seconds: float, deleted: list[str]
 ) -> None:
@@ -146,6 +154,7 @@ async def test_node_that_stops_during_a_request_deletes_the_mapping_if_the_route
     ],
     ids=["default attribute", "namespace"],
 )
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_long_text_in_a_description_is_not_copied_for_each_element(description: str) -> None:
     async with running_router(FakeUpnpRouter("8.8.4.4", description=description)):
         tracemalloc.start()
@@ -157,6 +166,7 @@ async def test_long_text_in_a_description_is_not_copied_for_each_element(descrip
     assert peak_bytes < 100 * upnp.RESPONSE_BYTES_MAX
 
 
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_router_is_not_contacted_if_the_environment_disables_upnp() -> None:
     assert os.environ[upnp.DISABLE_VARIABLE], "the test suite must disable UPnP"
     router = FakeUpnpRouter("8.8.4.4")
@@ -176,6 +186,7 @@ def test_only_internet_play_contacts_the_router_and_its_mapping_ends_with_the_ta
     run_script("tests.node.network.netns_upnp", check, tmp_path)
 
 
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_only_the_first_services_of_a_description_are_tried() -> None:
     broken = SERVICE_XML.replace(">/control", ">http://router:port/")
     for count, is_mapped in (upnp.SERVICES_MAX - 1, True), (upnp.SERVICES_MAX, False):

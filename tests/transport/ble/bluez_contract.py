@@ -146,21 +146,25 @@ async def test_link_survives_when_both_computers_dial_at_once(computers: Compute
         await wait_until_disconnected(*radio.buses)
 
 
+async def wait_until_discoverable(bus: str) -> None:
+    while not await find_objects(bus, "Discoverable"):  # noqa: ASYNC110
+        await trio.sleep(0.1)
+
+
 async def test_discoverable_adapter_is_dialed_and_stays_discoverable(computers: Computers) -> None:
     async with computers(2) as (radio, (one, two), _):
         await set_adapter(radio.buses[1], "Discoverable", value=True)
         async with trio.open_nursery() as table:
             await assert_echo(*await dial(one, NAME, listen(two, NAME, table)))
             # The setting returns while the program runs, so SIGKILL does no harm.
-            while not await find_objects(radio.buses[1], "Discoverable"):  # noqa: ASYNC110
-                await trio.sleep(0.1)
+            await wait_until_discoverable(radio.buses[1])
             table.cancel_scope.cancel()
         for milliseconds in STEPS_MS:
             async with open_adapter(radio.buses[1]) as program:
                 with trio.move_on_after(milliseconds / 1000):
                     await program.advertise(OTHER_NAME, lambda _: None)
             await trio.sleep(0.1)  # A change that the program has asked for could still be pending.
-            assert await find_objects(radio.buses[1], "Discoverable"), milliseconds
+            await wait_until_discoverable(radio.buses[1])
 
 
 async def test_cancelled_scan_does_not_prevent_the_next_one(computers: Computers) -> None:

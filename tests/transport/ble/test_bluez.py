@@ -4,7 +4,7 @@ import pytest
 
 pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
-from tests.transport.ble import virtual_radio
+from tests.transport.ble import bluez_contract, virtual_radio
 from tests.transport.ble.bluez_contract import *  # noqa: F403  (the tests)
 from tests.transport.ble.virtual_radio import Computers
 
@@ -12,9 +12,10 @@ pytestmark = [pytest.mark.extended, pytest.mark.needs("dbus-daemon")]
 
 
 @pytest.fixture
-def computers(monkeypatch: pytest.MonkeyPatch) -> Computers:
+def computers(monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest) -> Computers:
     """Fake daemons, on which only a signal can restart an advertisement in time."""
     monkeypatch.setattr("transport.ble.adapter.SCAN_SECONDS", 0.5)
-    monkeypatch.setattr("transport.ble.adapter.CONNECT_TIMEOUT_SECONDS", 3)
+    if request.function is bluez_contract.test_link_survives_when_both_computers_dial_at_once:
+        monkeypatch.setattr("transport.ble.adapter.CONNECT_TIMEOUT_SECONDS", 3)  # It has to expire.
     monkeypatch.setattr("transport.ble.bluez.RETRY_SECONDS", 1000)
     return virtual_radio.computers

@@ -63,7 +63,7 @@ class LossyProxy:
         if self._rng.random() < self.loss:
             return
         self.forwarded += 1
-        delay = self._rng.random() * self.max_delay
+        delay = self._rng.choice((0, 0.5, 1)) * self.max_delay  # Each jump of a clock takes time.
 
         async def send_later() -> None:
             await trio.sleep(delay)

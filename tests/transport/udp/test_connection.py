@@ -84,6 +84,7 @@ async def read(link: Link, count: int) -> list[bytes]:
 @pytest.mark.slow
 @pytest.mark.parametrize("loss", [0.0, 0.3])
 @pytest.mark.usefixtures("either_socket")
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_udp_link_delivers_frames_in_order_with_and_without_packet_loss(loss: float) -> None:
     async with udp_link(loss, max_delay=0.01) as (link, _, _):
         frames = [os.urandom(size) for size in (1, 200, 70_000, 3, 1200, 8)]
@@ -118,6 +119,7 @@ def test_udp_link_survives_when_a_host_changes_networks(role: str) -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("either_socket")
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_frames_sent_before_close_arrive_despite_packet_loss() -> None:
     received: list[bytes] = []
     ended = trio.Event()
@@ -326,6 +328,7 @@ async def test_peer_that_reflects_the_dialers_handshake_does_not_crash_the_liste
 
 
 @pytest.mark.slow
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_dialing_an_unresponsive_address_sends_a_limited_number_of_datagrams() -> None:
     with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as victim:
         await victim.bind(("127.0.0.1", 0))
@@ -365,6 +368,7 @@ async def test_udp_listener_survives_running_out_of_file_descriptors() -> None:
 
 @pytest.mark.slow
 @pytest.mark.usefixtures("either_socket")
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_listener_discovers_its_observed_address_and_dials_from_its_listening_port() -> None:
     with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:

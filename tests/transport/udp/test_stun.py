@@ -11,6 +11,7 @@ from hypothesis import given, strategies as st
 from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address
 from tests.harness.servers import LOOPBACK, Server
+from tests.node.group.lobbies import run_in_virtual_time
 from transport.base import Address
 from transport.dns import NameLookupError
 from transport.udp import stun
@@ -94,6 +95,7 @@ async def test_server_name_that_dns_cannot_encode_is_reported() -> None:
             await listener.query_stun(Address("a..b", 3478))
 
 
+@pytest.mark.trio(run=run_in_virtual_time)
 async def test_forged_and_malformed_responses_are_ignored_and_the_request_is_repeated() -> None:
     async with listening() as (listener, address), trio.open_nursery() as nursery:
         with (
