@@ -30,10 +30,10 @@ from node.web.api.requests import GetTable
 from node.web.state.app_state import AppState, HomeGroup
 from node.web.state.lobby import LobbyState
 from tests.harness.crowd_phones import Guest
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.unattended import play_to_the_end, take_seat
 from tests.node.app.simulated_apps import SimulatedApp
 from tests.node.group.groups import (
-    TIMEOUT_SECONDS,
     Party,
     Player,
     code_of,
