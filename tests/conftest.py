@@ -97,13 +97,12 @@ def _default_kind(item: pytest.Item) -> str:
 
 @pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Return the number of workers: one per core for `-n logical`, and one more for `-n auto`.
+    """Return the number of workers: one per core for `-n logical`, and two for `-n auto`.
 
-    The extra worker helps the full suite, in which some tests mostly wait for timeouts. With more,
-    nodes and browsers get so little CPU time that their own timeouts expire.
+    The tests with real processes and browsers spend about half of their time waiting.
     """
     cores = os.cpu_count() or 1
-    return cores if config.option.numprocesses == "logical" else cores + 1
+    return cores if config.option.numprocesses == "logical" else 2 * cores
 
 
 def _requirements(item: pytest.Item) -> list[str]:
