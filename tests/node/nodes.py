@@ -42,7 +42,7 @@ async def running_node(
         data_dir.root.mkdir(exist_ok=True)
         store_new_table(data_dir, table)
     port = _port_in(table, keys) or config.listen.port
-    if config.listen.is_loopback:
+    if config.listen.host == HOST:
         config = replace(config, listen=Address(address_at(port).host, config.listen.port))
     node = Node(data_dir, options or NodeOptions(), keys)
     async with AsyncExitStack() as stack:
