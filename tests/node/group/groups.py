@@ -182,7 +182,8 @@ async def continue_with(*players: Player) -> TableView:
 
     def lists_them(view: TableView) -> bool:
         # A screen can be left over from an earlier outage, although its absent players are linked.
-        return {*view.next_game.computers} == names and linked_names(view) <= names
+        present = linked_names(view) - {*view.removed_names}
+        return {*view.next_game.computers} == names and present <= names
 
     asked = [await player.view(lists_them) for player in players]
     # While one link replaces another, the latest screen lacks that peer.
