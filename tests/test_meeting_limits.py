@@ -26,8 +26,8 @@ from consensus.protocol.messages import (
 from consensus.protocol.timing import DELTA_MS_MAX, TIMER_MS_MAX
 from consensus.protocol.validators import VALIDATORS_MAX, bitmap, faults_tolerated, quorum
 from consensus.simplex.block_sync import BLOCKS_BYTES_MAX
+from consensus.simplex.coordinator import CLOCK_LEAD_MS_MAX, NOTARIZATION_TIMEOUT_DELTAS
 from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS
-from consensus.simplex.engine import CLOCK_LEAD_MS_MAX, NOTARIZATION_TIMEOUT_DELTAS
 from consensus.vss.dealing import BATCH, OUTER_PATH_LENGTH
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, SESSIONS_MAX, GameParams
 from node.game.players import BURST_ALLOWANCE_MS, action_cost_ms

@@ -5,7 +5,7 @@ dealings while bets exist, and acknowledges other dealings after storing their s
 its shares of a roll only after the block that closed betting is final and durable. It offers deal
 certificates and settle items for the next block.
 
-As with the consensus engine, input methods only record their input and `advance` returns the
+As with the consensus coordinator, input methods only record their input and `advance` returns the
 effects, `Persist` first. No remote input can raise an exception.
 """
 

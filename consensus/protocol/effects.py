@@ -275,9 +275,9 @@ PeerT = TypeVar("PeerT")
 class Send(msgspec.Struct, Generic[PeerT], frozen=True, gc=False):
     """Effect: send a frame to one peer, or to all peers if `to` is None.
 
-    The type of `to` depends on the sender. The consensus engine and the beacon use the peer's index
-    in the epoch, in which validators come first. The replica, which wraps both, has a separate type
-    of peer identifier.
+    The type of `to` depends on the sender. The consensus coordinator and the beacon use the
+    peer's index in the epoch, in which validators come first. The replica, which wraps both, has a
+    separate type of peer identifier.
     """
 
     to: PeerT | None

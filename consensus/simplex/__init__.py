@@ -1,1 +1,1 @@
-"""The Simplex BFT consensus engine, without I/O (PROTOCOL 7 to 10)."""
+"""The Simplex BFT consensus coordinator, without I/O (PROTOCOL 7 to 10)."""

@@ -67,9 +67,9 @@ The responses show that a quiet peer is still present, and replace any that were
 
 
 class Dissemination:
-    """Sends a consensus engine's messages, such as certificates, requests and retransmissions.
+    """Sends a consensus coordinator's messages, such as certificates, requests and retransmissions.
 
-    The only exception is the first transmission of a vote, which the engine sends itself.
+    The only exception is the first transmission of a vote, which the coordinator sends itself.
     """
 
     def __init__(
@@ -114,7 +114,7 @@ class Dissemination:
         """
         return self._retries >= IDLE_RETRIES_MAX
 
-    # Engine events.
+    # Coordinator events.
 
     def start(self, now: Now) -> None:
         """Send a `Status` to all peers, and retransmit any votes restored from the journal."""
@@ -293,7 +293,7 @@ class Dissemination:
 
         Args:
             now: The current time.
-            active: True if the engine's view timers are running.
+            active: True if the coordinator's view timers are running.
             missing: The hash of a block to fetch and whether it is final, or None.
             unsettled: A view whose certificate must be requested, or None.
         """
@@ -337,8 +337,8 @@ class Dissemination:
         Call `send_due` at the earliest of these times.
 
         Args:
-            active: True if the engine's view timers are running.
-            needs_certificate: True if the engine must request the certificate of a view.
+            active: True if the coordinator's view timers are running.
+            needs_certificate: True if the coordinator must request the certificate of a view.
         """
         if len(self.peers) == 1:
             return {}

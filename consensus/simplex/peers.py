@@ -35,7 +35,7 @@ class Peer:
     """The progress of one peer, inferred from the messages that it sent."""
 
     def __init__(self) -> None:
-        self.is_linked = True  # assumed until `Engine.peer_down` is called
+        self.is_linked = True  # assumed until `ConsensusCoordinator.peer_down` is called
         self.is_present = False  # it is in `Peers.others`
         self.silent_rounds = 0  # calls of `Peers.expire` since its last message
         self.view = 0

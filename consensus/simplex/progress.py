@@ -1,4 +1,4 @@
-"""Read-only snapshots of the consensus engine, used to diagnose stalls.
+"""Read-only snapshots of the consensus coordinator, used to diagnose stalls.
 
 Indices refer to the validators of the epoch. A snapshot shows only the messages that this node has
 received, which can differ from the true state of its peers.
@@ -41,8 +41,8 @@ class ViewProgress(msgspec.Struct, frozen=True, kw_only=True):
         return tuple(ValidatorIndex(i) for i in range(n) if i not in voted)
 
 
-class EngineProgress(msgspec.Struct, frozen=True, kw_only=True):
-    """A snapshot of the engine's views, votes and pending fetch.
+class ConsensusProgress(msgspec.Struct, frozen=True, kw_only=True):
+    """A snapshot of the coordinator's views, votes and pending fetch.
 
     Attributes:
         open: The notarized views above the finalized one, lowest first.
@@ -64,7 +64,7 @@ class EngineProgress(msgspec.Struct, frozen=True, kw_only=True):
     own_index: ValidatorIndex | None
 
 
-def engine_progress(
+def consensus_progress(
     views: Views,
     peers: Peers,
     validators: Validators,
@@ -72,9 +72,9 @@ def engine_progress(
     active: bool,
     fetching: bytes,
     own_index: ValidatorIndex | None,
-) -> EngineProgress:
-    """Build an `EngineProgress` snapshot from the components of an engine."""
-    return EngineProgress(
+) -> ConsensusProgress:
+    """Build a `ConsensusProgress` snapshot from the components of a coordinator."""
+    return ConsensusProgress(
         view=views.view,
         q=validators.q,
         active=active,

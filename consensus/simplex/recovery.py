@@ -1,4 +1,4 @@
-"""Crash recovery: restore the engine's state from the journal (PROTOCOL 9.1).
+"""Crash recovery: restore the coordinator's state from the journal (PROTOCOL 9.1).
 
 Finalized blocks are executed again in order. Stored certificates are not verified again. This
 node's stored votes are counted again and retransmitted byte for byte; they are never signed again.

@@ -2,8 +2,8 @@
 
 This module makes no protocol decisions. A statement that reaches a quorum of votes is queued, and
 `certify_quorums` then verifies the signatures and builds the certificate. Every stored certificate
-was built or verified locally. The rules in `engine` read only this state, so the arrival order of
-messages does not matter.
+was built or verified locally. The rules in `coordinator` read only this state, so the arrival order
+of messages does not matter.
 """
 
 from operator import attrgetter
@@ -127,7 +127,7 @@ class Views:
         self.top_view = final.view  # the highest view with a certificate
         self.open: list[ViewState] = []  # notarized views above the finalized one, lowest first
         self.dirty = True  # the state changed, so the rules must run again
-        self.new_certificates: list[QuorumCertificate] = []  # not yet processed by the engine
+        self.new_certificates: list[QuorumCertificate] = []  # not yet processed by the coordinator
         # leaders that did not vote to nullify their own nullified view
         self.unresponsive_leaders: list[ValidatorIndex] = []
         self.faults: list[tuple[ValidatorIndex, str]] = []

@@ -67,7 +67,7 @@ class Adversary:
     @property
     def view(self) -> int:
         """The current view of the wrapped honest node."""
-        return self.context.node.engine.view
+        return self.context.node.coordinator.view
 
     @property
     def replica(self) -> Replica:
@@ -387,7 +387,7 @@ class Delayer(HonestStrategy):
         `delta_ms` is the node's estimate of the one-way message delay.
         """
         network = adversary.context.network
-        delta_ms = adversary.context.node.engine.delta_ms
+        delta_ms = adversary.context.node.coordinator.delta_ms
         for peer in adversary.others if send.to is None else [send.to]:
             wait_ms = adversary.rng.randrange(6 * delta_ms)
             network.at(

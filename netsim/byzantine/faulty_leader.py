@@ -61,7 +61,7 @@ class LeaderAttack:
             block, vote = read_proposal(effect.frame), read_vote(effect.frame)
             is_notarize_vote = vote is not None and vote.kind == VoteKind.NOTARIZE
             view = block[0].view if block else vote.view if vote and is_notarize_vote else None
-            if view is None or replica.validators.leader(view) != replica.engine.me:
+            if view is None or replica.validators.leader(view) != replica.coordinator.me:
                 yield effect
                 continue
             self.frames += 1

@@ -26,7 +26,7 @@ def start_follower_flood(cluster: ReplicaCluster, end_ms: int) -> None:
     def send_requests() -> None:
         cluster.approve_newcomers(flooders)
         for host, replica in enumerate(cluster.replicas):
-            request = GetBlocks(replica.engine.final.hash, HEADERS_PER_REQUEST_MAX, 0)
+            request = GetBlocks(replica.coordinator.final.hash, HEADERS_PER_REQUEST_MAX, 0)
             # A node accepts a link only from a member whose admission it has executed.
             for flooder in range(flooders.start, len(replica.final.membership.members)):
                 network.transmit(flooder, host, frame(FrameType.GET_BLOCKS, request))

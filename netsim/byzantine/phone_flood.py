@@ -347,7 +347,9 @@ class PhoneFloodAttack:
 
     def _clock_ms(self) -> int:
         host = self._cluster.honest[0]
-        return self._cluster.replicas[host].engine.timing.table_clock(self._network.clock(host))
+        return self._cluster.replicas[host].coordinator.timing.table_clock(
+            self._network.clock(host)
+        )
 
     def _window_ms(self) -> int:
         """Return the time from the start of betting to the automatic roll."""

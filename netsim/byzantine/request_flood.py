@@ -73,7 +73,7 @@ class RequestFlooder(MemoryFlooder):
 
 def expensive_frame(adversary: Adversary, to: PeerId, frame_type: FrameType) -> bytes:
     """Return a frame of the given type that is expensive to answer or to reject."""
-    final, epoch = adversary.context.node.engine.final, adversary.context.epoch()
+    final, epoch = adversary.context.node.coordinator.final, adversary.context.epoch()
     match frame_type:
         case FrameType.GET_BLOCKS:
             request = GetBlocks(final.hash, HEADERS_PER_REQUEST_MAX, adversary.rng.randrange(2))

@@ -11,7 +11,7 @@ from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envel
 from consensus.encoding import decode_as, digest, encode
 from consensus.protocol.effects import Now, Persist, RequestEntropy, Send
 from consensus.protocol.messages import Body, FrameType, Header, Status, body_hash, frame
-from consensus.simplex.engine import CLOCK_LEAD_MS_MAX
+from consensus.simplex.coordinator import CLOCK_LEAD_MS_MAX
 from consensus.vss.reveal import RevealPayload
 from netsim.byzantine import consensus_attacks as a
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, LeaderStrategy, Sends
@@ -223,7 +223,7 @@ class FastClockLeader(HonestStrategy):
 
         After each received block, the attacker sits down, bets and requests the roll in one action.
         """
-        timing = adversary.context.node.engine.timing
+        timing = adversary.context.node.coordinator.timing
         if "table_clock" not in vars(timing):  # each epoch has a new `timing` object
             true_clock = timing.table_clock
             ahead_ms = CLOCK_LEAD_MS_MAX - 50
@@ -310,7 +310,7 @@ class Twins(NodePair[Replica]):
     def _is_connected(self, twin: int, peer: int, data: bytes) -> bool:
         view = view_of(data)
         if view is None:
-            view = self.nodes[twin].engine.view
+            view = self.nodes[twin].coordinator.view
         side = random.Random(f"{self._split_seed} {view}").getrandbits(64)  # one bit for each peer
         return side >> peer & 1 == twin
 

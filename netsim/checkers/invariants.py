@@ -1,8 +1,9 @@
 """Check the consensus safety invariants at every step of a simulation (PROTOCOL 7.1).
 
 The labels are those of the protocol's safety proof. I1 to I7 apply to each honest validator, across
-restarts. G1 to G8 apply to all honest nodes together. The checker is independent of the engine: it
-inspects only the nodes' effects, and verifies every signature of every certificate.
+restarts. G1 to G8 apply to all honest nodes together. The checker is independent of the
+consensus coordinator: it inspects only the nodes' effects, and verifies every signature of every
+certificate.
 
 The rules on which the machine-checked proof rests are in `specification.py`, and `Conformance`
 checks them. This module checks what the specification leaves out: signatures, heights, states and

@@ -189,7 +189,7 @@ class InclusionChecker:
 
 def check_may_sign(host: int, replica: Replica) -> None:
     """Check that a node whose disk has lost nothing has not stopped voting."""
-    if reason := replica.engine.sign_guard.disabled_reason:
+    if reason := replica.coordinator.sign_guard.disabled_reason:
         raise InvariantViolationError(f"vote: the honest host {host} stopped voting: {reason}")
 
 
@@ -282,7 +282,8 @@ class RecoveryChecker:
 def have_converged(replicas: Sequence[Replica]) -> bool:
     """Return True if the replicas have the same final state, and no work is left for any."""
     return all(replica.final.root == replicas[0].final.root for replica in replicas) and not any(
-        replica.engine.is_active or replica.pending or replica.final.closed for replica in replicas
+        replica.coordinator.is_active or replica.pending or replica.final.closed
+        for replica in replicas
     )
 
 

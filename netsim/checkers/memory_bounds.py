@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import TypeAlias
 
 from consensus.beacon.participant import Beacon
-from consensus.simplex.engine import Engine
+from consensus.simplex.coordinator import ConsensusCoordinator
 from node.replica.replica import Replica
 
 ACTIONS_MAX = 16
@@ -22,8 +22,8 @@ RELAYED_BYTES_MAX = 4 << 20
 """The most frames that a node may hold back for a peer that has used up its work budget."""
 OPEN_BLOCKS_MAX = 64
 """The most blocks that a node may hold above its newest finalized block."""
-ENGINE_OFFENCE_KINDS, BEACON_OFFENCE_KINDS = 3, 3
-"""How many kinds of offence the consensus engine and the dice beacon can each prove.
+COORDINATOR_OFFENCE_KINDS, BEACON_OFFENCE_KINDS = 3, 3
+"""How many kinds of offence the consensus coordinator and the dice beacon can each prove.
 
 Each of the two stores at most one piece of evidence per kind and validator (PROTOCOL 9.3).
 """
@@ -70,9 +70,9 @@ def exceeded_bounds(replica: Replica, host_count: int) -> str:
 
 
 def _measure_replica(replica: Replica, host_count: int) -> Measurements:
-    mempool, epoch, engine = replica._mempool, replica._epoch, replica.engine
+    mempool, epoch, coordinator = replica._mempool, replica._epoch, replica.coordinator
     validator_count, members = replica.validators.n, len(replica.final.membership.members)
-    open_views = engine.view - engine.final.view
+    open_views = coordinator.view - coordinator.final.view
     postponed = map(len, replica.budget.postponed.values())
     relayed = (sum(map(len, queue)) for queue in replica.budget.relayed.values())
     waiting = [len(actions) for actions in mempool._pending.values()]
@@ -87,14 +87,16 @@ def _measure_replica(replica: Replica, host_count: int) -> Measurements:
         ("linked peers", len(replica.linked), host_count),
         ("served snapshots", len(replica._transfer.server._served), STATES_SERVED),
         ("retained chain states", len(epoch.execution._states), 2 * open_views + 2),
-        *_measure_engine(engine, validator_count, open_views),
+        *_measure_coordinator(coordinator, validator_count, open_views),
         *(_measure_beacon(epoch.beacon, validator_count) if epoch.beacon is not None else ()),
     ]
 
 
-def _measure_engine(engine: Engine, validator_count: int, open_views: int) -> Measurements:
-    view_store, fetcher = engine._views, engine._dissemination.fetcher
-    final_view = engine.final.view
+def _measure_coordinator(
+    coordinator: ConsensusCoordinator, validator_count: int, open_views: int
+) -> Measurements:
+    view_store, fetcher = coordinator._views, coordinator._dissemination.fetcher
+    final_view = coordinator.final.view
     view_states = view_store._states
     highest, lowest = max(view_states, default=0), min(view_states, default=final_view)
     masks, votes = [], Counter[tuple[int, int]]()
@@ -104,18 +106,22 @@ def _measure_engine(engine: Engine, validator_count: int, open_views: int) -> Me
             votes[view, statement.kind] += statement.signers.bit_count()
     largest = max(votes.values(), default=0)
     sizes = [
-        ("unfinalized blocks", len(engine._chain._open), OPEN_BLOCKS_MAX),
+        ("unfinalized blocks", len(coordinator._chain._open), OPEN_BLOCKS_MAX),
         (
-            "evidence entries in the engine",
-            len(engine.evidence),
-            ENGINE_OFFENCE_KINDS * validator_count,
+            "evidence entries in the coordinator",
+            len(coordinator.evidence),
+            COORDINATOR_OFFENCE_KINDS * validator_count,
         ),
-        ("highest retained view", highest, max(engine.view, view_store.top_view) + 1),
+        ("highest retained view", highest, max(coordinator.view, view_store.top_view) + 1),
         ("retained views below the final view", final_view - lowest, VIEWS_BELOW - 1),
         ("vote statements without signers", masks.count(0), 0),
         ("votes of one kind in one view", largest, validator_count * STATEMENTS_MAX),
         ("cached vote statements", len(view_store._statements), len(masks)),
-        ("status requests", max(map(len, engine.timing._requests.values())), STATUS_REQUESTS_MAX),
+        (
+            "status requests",
+            max(map(len, coordinator.timing._requests.values())),
+            STATUS_REQUESTS_MAX,
+        ),
         ("abandoned fetch targets", len(fetcher._dead_ends), open_views),
     ]
     if (fetch := fetcher._fetch) is not None:

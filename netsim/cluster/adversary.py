@@ -7,17 +7,17 @@ import msgspec
 
 from consensus.crypto.signing import Signer, Verify
 from consensus.protocol.validators import Validators
-from consensus.simplex.engine import Engine
+from consensus.simplex.coordinator import ConsensusCoordinator
 from netsim.cluster.event_loop import Network
 from netsim.model.host import SimulatedNode
 
 
 class ConsensusNode(SimulatedNode, Protocol):
-    """A simulated node that exposes its consensus engine."""
+    """A simulated node that exposes its consensus coordinator."""
 
     @property
-    def engine(self) -> Engine:
-        """The node's consensus engine."""
+    def coordinator(self) -> ConsensusCoordinator:
+        """The node's consensus coordinator."""
         ...
 
 

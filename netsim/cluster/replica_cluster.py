@@ -272,7 +272,7 @@ class ReplicaCluster:
         if processor is not None:
             processor.run(replica)
         self.invariants.enter_epoch(replica)
-        self.invariants.check_restart(index, replica.engine.final.height, replica.final.root)
+        self.invariants.check_restart(index, replica.coordinator.final.height, replica.final.root)
         if index not in self.invariants.byzantine:
             self._collect_replayed(replica, disk)
         adversary = self._adversaries.get(index)

@@ -268,8 +268,8 @@ def find_member(role: s.Role, replicas: Collection[Replica]) -> int | None:
         game = max((each.final for each in replicas), key=lambda final: final.height).game
         slots = (slot for slot, session in enumerate(game.sessions) if session is not None)
         return next(map(game.shooter, slots), None)
-    newest = max(replicas, key=lambda each: (each.final.membership.epoch, each.engine.view))
-    view = newest.engine.view + (role == "next-leader")
+    newest = max(replicas, key=lambda each: (each.final.membership.epoch, each.coordinator.view))
+    view = newest.coordinator.view + (role == "next-leader")
     return newest.final.membership.validator_slots[newest.validators.leader(view)]
 
 

@@ -55,7 +55,7 @@ class DelayTracker:
         self._ms, replica = step.entry.wall_ms, step.playback.replica
         if self.phases:
             return
-        membership, view = replica.final.membership, replica.engine.view
+        membership, view = replica.final.membership, replica.coordinator.view
         if self._views:
             previous = next(reversed(self._views))
             self._views[previous] = self._ms, self._views[previous][1]

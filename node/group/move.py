@@ -59,11 +59,11 @@ class Move:
 
     def observe(self, replica: Replica, stored: Result | None) -> None:
         """Take in what this node knows by itself: its chain, and its verified result, if any."""
-        guard, height = replica.engine.sign_guard, stored.summary.height if stored else 0
+        guard, height = replica.coordinator.sign_guard, stored.summary.height if stored else 0
         has_all_records = guard.floor == 0 and not guard.disabled_reason
         self._revealed_height = max(replica.final.height, height) if has_all_records else None
         self._limit = replica.loss_limit()
-        observed = replica.engine.tip, replica.known_shares(), stored
+        observed = replica.coordinator.tip, replica.known_shares(), stored
         if observed == self._observed and self.checkpoint is not None:
             return
         self._observed = observed

@@ -204,7 +204,7 @@ class TablePlace(Place):
 
         PROTOCOL 9.2 describes how a node finds a vote that it did not cast.
         """
-        sign_guard = self._runtime.replica.engine.sign_guard
+        sign_guard = self._runtime.replica.coordinator.sign_guard
         return super()._has_met_copy or bool(sign_guard.disabled_reason)
 
     @override

@@ -148,12 +148,15 @@ def own_checkpoint(table: Table, replica: Replica) -> Checkpoint | None:
 
     Returns None if the replica has no certificate of that block, as while it is catching up.
     """
-    tip, state = replica.engine.tip, replica.notarized
+    tip, state = replica.coordinator.tip, replica.notarized
     changes = tuple(replica.epoch_changes)
     epochs = prove_epochs(table, changes, lambda *_: True)
     header = certificate = b""
     if tip.view:
-        block, certificate = replica.engine.bytes_of(tip.hash), replica.engine.tip_certificate
+        block, certificate = (
+            replica.coordinator.bytes_of(tip.hash),
+            replica.coordinator.tip_certificate,
+        )
         if block is None or not certificate:
             return None
         header = block[0]

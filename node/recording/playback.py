@@ -137,7 +137,10 @@ class Playback:
     def _dispatch(self, entry: Input) -> list[ReplicaEffect]:
         replica, now, arguments = self.replica, Now(entry.mono_ms, entry.wall_ms), entry.arguments
         is_due = replica.deadline_ms is not None and replica.deadline_ms <= now.mono_ms
-        self.expired = replica.engine.view, replica.expired_timers(now.mono_ms) if is_due else ()
+        self.expired = (
+            replica.coordinator.view,
+            replica.expired_timers(now.mono_ms) if is_due else (),
+        )
         match InputKind(entry.kind):
             case InputKind.START:
                 return replica.start(now)

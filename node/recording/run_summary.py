@@ -350,7 +350,7 @@ class RunObserver:
         for effect in effects:
             if type(effect) in _OBSERVED_EFFECTS:
                 self._on_effect(effect, mono_ms, wall_ms)
-        if self._lacks_quorum or self._replica.engine.is_active or self._replica.final.closed:
+        if self._lacks_quorum or self._replica.coordinator.is_active or self._replica.final.closed:
             if self.waiting_since_ms is None:
                 self.waiting_since_ms, self.next_sample_ms = mono_ms, mono_ms + STALL_MS
         else:
@@ -467,7 +467,7 @@ class RunObserver:
             report.leaders[epoch] = tuple(
                 validators[leader(view)] for view in range(len(validators))
             )
-        timing = replica.engine.timing
+        timing = replica.coordinator.timing
         if timing.longest_round_trip_ms >= SLOW_ROUND_TRIP_MS:
             self._record_slow_validators(validators, timing.round_trips_ms())
         self.waiting_since_ms, self.next_sample_ms = now_ms, now_ms + STALL_MS
@@ -524,7 +524,7 @@ def _find_slow_validator(
                     if payload.view == view:
                         votes[payload.kind].setdefault(validator, now_ms)
     leader = validators.leader(view)
-    milestones = [] if leader == replica.engine.me else [(min(blocks_ms), leader)]
+    milestones = [] if leader == replica.coordinator.me else [(min(blocks_ms), leader)]
     for kind in (VoteKind.NOTARIZE, VoteKind.FINALIZE):
         vote_times = sorted((ms, validator) for validator, ms in votes[kind].items())
         milestones += (

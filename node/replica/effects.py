@@ -24,7 +24,8 @@ from node.replica.mempool import AnyOperation
 PeerId = NewType("PeerId", int)
 """Identifies a peer by its slot, which is its permanent member number at the table.
 
-Only the consensus engine and the dice beacon use another numbering, the per-epoch `ValidatorIndex`.
+Only the consensus coordinator and the dice beacon use another numbering, the per-epoch
+`ValidatorIndex`.
 """
 
 

@@ -1,8 +1,8 @@
-"""The consensus engine, dice beacon and block execution of one node in one epoch (PROTOCOL 13).
+"""One node's consensus coordinator, dice beacon and block execution in one epoch (PROTOCOL 13).
 
-The engine and the beacon identify peers by a per-epoch index: first the validators in key order,
-then the other members in slot order. All other code identifies peers by member slot, and `Epoch`
-translates between the two. A follower does not run a beacon.
+The coordinator and the beacon identify peers by a per-epoch index: first the validators in key
+order, then the other members in slot order. All other code identifies peers by member slot, and
+`Epoch` translates between the two. A follower does not run a beacon.
 """
 
 from collections.abc import Mapping, Sequence
@@ -26,8 +26,8 @@ from consensus.protocol.messages import BlockHash, FrameType, Message, SystemIte
 from consensus.protocol.timing import earliest
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.chain import LoadBlock
+from consensus.simplex.coordinator import ConsensusCoordinator, Tip
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
-from consensus.simplex.engine import Engine, Tip
 from node.replica.effects import PeerId, ReplicaEffect
 from node.replica.evidence_pool import EvidencePool
 from node.replica.execution import Execution, find_offender
@@ -74,7 +74,7 @@ class LocalNode(msgspec.Struct, frozen=True, kw_only=True):
 class Epoch:
     """Runs consensus, the dice beacon and block execution for one validator set.
 
-    Call the input methods, then `advance`. The epoch ends when `engine.sealed` is set.
+    Call the input methods, then `advance`. The epoch ends when `coordinator.sealed` is set.
     """
 
     def __init__(
@@ -106,10 +106,10 @@ class Epoch:
         self._kid, self._slot_count = me.kid, me.slot_count
         self._membership = membership
         self.evidence = EvidencePool(recovered.evidence)
-        # how much of the engine's and beacon's evidence has been collected
+        # how much of the coordinator's and beacon's evidence has been collected
         self._evidence_count = 0
         self._queued_effects: list[Effect] = []
-        self._processed_changes = -1  # `_change_count()` when the engine last advanced
+        self._processed_changes = -1  # `_change_count()` when the coordinator last advanced
         self.execution = Execution(
             context, base, state, mempool, self._system_items, inclusion=me.inclusion
         )
@@ -131,7 +131,7 @@ class Epoch:
         self._index_members(membership)
         is_new = keys is not None and keys.is_new
         self.execution.is_replaying = True
-        self.engine = Engine(
+        self.coordinator = ConsensusCoordinator(
             chain_id=context.chain_id,
             epoch=self.number,
             validators=self.execution.validators,
@@ -176,7 +176,7 @@ class Epoch:
 
         Only peers that are known to be in this epoch are included.
         """
-        return {self._peers[index]: view for index, view in self.engine.reported_final_views()}
+        return {self._peers[index]: view for index, view in self.coordinator.reported_final_views()}
 
     def rolls_waiting(self) -> tuple[RollWaiting, ...]:
         """Return the rolls whose betting has closed but whose dice this node cannot compute yet.
@@ -190,12 +190,12 @@ class Epoch:
         """Apply a finalized membership: add new non-voting members, and mark cheaters as faulty."""
         if len(membership.members) > self._member_count:
             self._index_members(membership)
-            self.engine.add_followers(len(self._peers))
+            self.coordinator.add_followers(len(self._peers))
         self.is_discharged = self.slot is not None and membership.is_discharged(self.slot)
         """True if this node was removed from the table, and its votes are no longer needed."""
         for slot in self._membership.validator_slots:
             if membership.members[slot].offence:
-                self.engine.mark_faulty(self._index[slot])
+                self.coordinator.mark_faulty(self._index[slot])
         for slot, _ in self.evidence.entries():
             if membership.members[slot].offence:
                 self.evidence.erase(slot)
@@ -206,11 +206,11 @@ class Epoch:
         The proof contains the finalization of that block, or of an empty descendant that made it
         final.
         """
-        proof = self.engine.sealed
-        assert proof is not None, "the engine must be sealed once the seal is final"
+        proof = self.coordinator.sealed
+        assert proof is not None, "the coordinator must be sealed once the seal is final"
         headers = []
         for block_hash in dict.fromkeys((seal, proof.digest)):
-            block = self.engine.bytes_of(block_hash)
+            block = self.coordinator.bytes_of(block_hash)
             assert block is not None, "the seal and the finalized tail block must be available"
             headers.append(block[0])
         return FinalHeader(headers[0], tuple(headers[1:]), proof.data)
@@ -218,7 +218,7 @@ class Epoch:
     # Input methods. Each only records its input; the caller then calls `advance`.
 
     def start(self, now: Now, linked: Mapping[int, bool]) -> None:
-        """Start or resume the engine and the beacon.
+        """Start or resume the coordinator and the beacon.
 
         `linked` has the slot of each connected peer, and maps it to True if the link is slow.
         """
@@ -227,7 +227,7 @@ class Epoch:
                 self.set_slow(slot, is_slow=linked[slot])
             else:
                 self.peer_down(slot)
-        self.engine.start(now)
+        self.coordinator.start(now)
         self.on_finalized(self.execution.final, self.execution.base, now)
 
     def on_finalized(
@@ -244,7 +244,7 @@ class Epoch:
             items: The system items in the block.
         """
         if self.beacon is not None:
-            self.beacon.delta_ms = self.engine.timing.delta_ms
+            self.beacon.delta_ms = self.coordinator.timing.delta_ms
             self.beacon.finalized(
                 state.beacon, now, block=block, needed=state.game.needs_roll(), items=items
             )
@@ -253,7 +253,7 @@ class Epoch:
         """Send a newly connected peer this node's status and the messages it may have missed."""
         index = self._index.get(peer)
         if index is not None:
-            self.engine.peer_up(index, now)
+            self.coordinator.peer_up(index, now)
             if self.beacon is not None and index < self.execution.validators.n:
                 self.beacon.peer_up(index, now)
                 self._send_evidence(index)
@@ -261,15 +261,15 @@ class Epoch:
     def set_slow(self, peer: int, *, is_slow: bool) -> None:
         """Record whether the link to a peer is slow. Only links to validators affect the timers."""
         if (index := self._index.get(peer)) is not None:
-            self.engine.timing.set_slow(index, is_slow=is_slow)
+            self.coordinator.timing.set_slow(index, is_slow=is_slow)
 
     def peer_down(self, peer: int) -> None:
         """Record that this node has no link to a peer."""
         if (index := self._index.get(peer)) is not None:
-            self.engine.peer_down(index)
+            self.coordinator.peer_down(index)
 
     def receive(self, peer: int, frame_type: FrameType, message: Message, now: Now) -> None:
-        """Pass a decoded message to the engine or the beacon.
+        """Pass a decoded message to the coordinator or the beacon.
 
         The caller is responsible for handling messages from other epochs.
         """
@@ -277,7 +277,7 @@ class Epoch:
         if index is None:
             return
         if frame_type not in _BEACON_FRAME_TYPES:
-            self.engine.receive(index, frame_type, message, now)
+            self.coordinator.receive(index, frame_type, message, now)
         elif self.beacon is not None:
             if isinstance(message, SystemItems):
                 message = self._extract_evidence(index, message)
@@ -286,13 +286,13 @@ class Epoch:
     @property
     def has_pending_work(self) -> bool:
         """True if `advance` should be called now, without waiting for `deadline_ms`."""
-        return self.engine.has_pending_work or self._change_count() != self._processed_changes
+        return self.coordinator.has_pending_work or self._change_count() != self._processed_changes
 
     def timers(self) -> dict[str, int | None]:
         """Return the monotonic time at which each timer expires, by name; None if it is off."""
-        beacon = self.beacon if self.engine.sealed is None else None
+        beacon = self.beacon if self.coordinator.sealed is None else None
         return {
-            **self.engine.timers(),
+            **self.coordinator.timers(),
             "dice retransmission": None if beacon is None else beacon.deadline_ms,
             "delayed action": self.execution.eligible_ms(),
         }
@@ -304,31 +304,37 @@ class Epoch:
 
     def advance(self, now: Now) -> list[ReplicaEffect]:
         """Advance consensus and the dice beacon; return effects with peers as member slots."""
-        engine, beacon = self.engine, self.beacon
+        coordinator, beacon = self.coordinator, self.beacon
         changes = self._change_count()
-        timing = engine.timing
+        timing = coordinator.timing
         is_action_ready = self.execution.set_clocks(
             now.mono_ms, timing.table_clock(now), timing.delta_ms
         )
         has_new_input = is_action_ready or changes != self._processed_changes
         self._processed_changes = changes
         if timing.slow_mask:
-            items = self._system_items(self.execution.state_of(engine.tip.hash))
+            items = self._system_items(self.execution.state_of(coordinator.tip.hash))
             timing.expected_bytes = sum(map(len, items))
-        effects = engine.advance(now, new_input=has_new_input)
-        if beacon is not None and engine.sealed is None:
-            beacon.delta_ms = engine.timing.delta_ms
-            if engine.sign_guard.journal_is_complete is not beacon.journal_is_complete:
-                beacon.set_journal_complete(now, complete=engine.sign_guard.journal_is_complete)
+        effects = coordinator.advance(now, new_input=has_new_input)
+        if beacon is not None and coordinator.sealed is None:
+            beacon.delta_ms = coordinator.timing.delta_ms
+            if coordinator.sign_guard.journal_is_complete is not beacon.journal_is_complete:
+                beacon.set_journal_complete(
+                    now, complete=coordinator.sign_guard.journal_is_complete
+                )
             beacon_effects = beacon.advance(now)
-            # The engine always emits an effect when it finds evidence, so none is overlooked.
-            if (has_new_input or effects) and (engine.evidence or beacon.evidence):
+            # The coordinator always emits an effect when it finds evidence, so none is overlooked.
+            if (has_new_input or effects) and (coordinator.evidence or beacon.evidence):
                 beacon_effects += self._broadcast_new_evidence()
             if beacon_effects:  # the beacon may have produced a system item for the next block
                 effects += beacon_effects
-                effects += engine.advance(now)
-        beacon_ms = beacon.deadline_ms if beacon is not None and engine.sealed is None else None
-        self.deadline_ms = earliest(engine.deadline_ms, beacon_ms, self.execution.eligible_ms())
+                effects += coordinator.advance(now)
+        beacon_ms = (
+            beacon.deadline_ms if beacon is not None and coordinator.sealed is None else None
+        )
+        self.deadline_ms = earliest(
+            coordinator.deadline_ms, beacon_ms, self.execution.eligible_ms()
+        )
         if self.evidence.new_records:
             effects.insert(0, Persist(self.evidence.pop_records()))
         effects += self._queued_effects
@@ -359,17 +365,19 @@ class Epoch:
         That is the evidence of misbehavior, the estimate of the validators' common time, the start
         times of open betting windows, and any reason why this node must not vote.
         """
-        previous_engine, engine = previous.engine, self.engine
+        previous_coordinator, coordinator = previous.coordinator, self.coordinator
         self.execution.inherit(previous.execution)
-        engine.timing.inherit(previous_engine.timing)
-        engine.sign_guard.is_waiting_for_peers = previous_engine.sign_guard.is_waiting_for_peers
+        coordinator.timing.inherit(previous_coordinator.timing)
+        coordinator.sign_guard.is_waiting_for_peers = (
+            previous_coordinator.sign_guard.is_waiting_for_peers
+        )
         # A copy of the data directory also holds the next keys from before this node started.
         keys = self.voting_keys
         has_new_keys = keys is not previous.voting_keys and keys is not None and keys.is_new
         # With two validators, one false report can disable a node. More validators check it again.
         is_checked_again = previous.execution.validators.n == 2 < self.execution.validators.n
         if not (has_new_keys or is_checked_again):
-            engine.sign_guard.disabled_reason = previous_engine.sign_guard.disabled_reason
+            coordinator.sign_guard.disabled_reason = previous_coordinator.sign_guard.disabled_reason
         self.evidence = previous.evidence
         self._review_evidence()
         for proof in previous.all_evidence:
@@ -404,10 +412,10 @@ class Epoch:
 
     def _detected_evidence(self) -> tuple[bytes, ...]:
         beacon_evidence = self.beacon.evidence if self.beacon is not None else ()
-        return (*self.engine.evidence, *beacon_evidence)
+        return (*self.coordinator.evidence, *beacon_evidence)
 
     def _broadcast_new_evidence(self) -> list[Effect]:
-        """Add new evidence from the engine and the beacon to the pool, and broadcast it.
+        """Add new evidence from the coordinator and the beacon to the pool, and broadcast it.
 
         Any leader can then include it in a block.
         """
@@ -446,7 +454,7 @@ class Epoch:
 
     def _mark_faulty(self, slot: int) -> None:
         if slot in self._membership.validator_slots:
-            self.engine.mark_faulty(self._index[slot])
+            self.coordinator.mark_faulty(self._index[slot])
 
     def _extract_evidence(self, sender: ValidatorIndex, message: SystemItems) -> SystemItems:
         """Move the evidence of misbehavior from a peer's message into this node's evidence pool.

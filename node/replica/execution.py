@@ -20,7 +20,7 @@ from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import BODY_BYTES_MAX, BlockFlag, BlockHash, Body, Header
 from consensus.protocol.timing import TIMER_MS_MAX, earliest
 from consensus.protocol.validators import Validators
-from consensus.simplex.engine import BuiltBlock
+from consensus.simplex.coordinator import BuiltBlock
 from node.game.operations import CreateSession, Finish, Roll, Tick
 from node.game.params import OPENING_STACK_MAX, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult

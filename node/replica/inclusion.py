@@ -9,7 +9,7 @@ without it. Keeping a player out then stops the dice, and the players can contin
 import msgspec
 
 from consensus.protocol.effects import Now, Send
-from consensus.simplex.engine import Engine
+from consensus.simplex.coordinator import ConsensusCoordinator
 from node.game.operations import Roll, Tick
 from node.replica.block_space import required_actions
 from node.replica.effects import PeerId
@@ -71,7 +71,13 @@ class InclusionList:
         return 2 * self._period_ms
 
     def advance(
-        self, final: ChainState, tip: ChainState, engine: Engine, now: Now, *, relays: bool
+        self,
+        final: ChainState,
+        tip: ChainState,
+        coordinator: ConsensusCoordinator,
+        now: Now,
+        *,
+        relays: bool,
     ) -> list[Send[PeerId]]:
         """Review the list if that is due, and return the messages that relay waiting actions.
 
@@ -79,30 +85,32 @@ class InclusionList:
             final: The state after the newest final block. A block that is only notarized takes no
                 action off the list, because cheaters can still have it skipped.
             tip: The state after the newest notarized block.
-            engine: The consensus engine of the current epoch.
+            coordinator: The consensus coordinator of the current epoch.
             now: The current time.
             relays: True if this node votes at a table that tolerates a fault. A cheater could show
                 an action to this node alone, which would then refuse the blocks of honest leaders.
         """
-        self._now_ms, self._period_ms = now.mono_ms, _period_ms(engine)
+        self._now_ms, self._period_ms = now.mono_ms, _period_ms(coordinator)
         if not self._mempool or final.membership.has_ended:
             self._entries, self._long_wait_ms, self.deadline_ms = {}, None, None
             return []
-        inputs = self._mempool.changes, final.height, engine.view
+        inputs = self._mempool.changes, final.height, coordinator.view
         if self.deadline_ms is None and inputs != self._reviewed:
             self.deadline_ms = now.mono_ms + self._period_ms
         if self.deadline_ms is None or now.mono_ms < self.deadline_ms:
             return []
         self._reviewed, self.deadline_ms = inputs, None
-        self._review(final, engine, now)
-        return self._relay(tip, engine.delta_ms) if relays else []
+        self._review(final, coordinator, now)
+        return self._relay(tip, coordinator.delta_ms) if relays else []
 
-    def _review(self, final: ChainState, engine: Engine, now: Now) -> None:
+    def _review(self, final: ChainState, coordinator: ConsensusCoordinator, now: Now) -> None:
         """List the `required_actions`, keeping the age of those that are listed already."""
         # Each epoch counts its views from the start.
-        views = engine.view - self._view if engine.view >= self._view else engine.view
-        earlier, self._entries, self._view = self._entries, {}, engine.view
-        for action in required_actions(self._mempool, final, engine.timing.table_clock(now)):
+        views = (
+            coordinator.view - self._view if coordinator.view >= self._view else coordinator.view
+        )
+        earlier, self._entries, self._view = self._entries, {}, coordinator.view
+        for action in required_actions(self._mempool, final, coordinator.timing.table_clock(now)):
             key = action.player, action.seq
             if entry := earlier.get(key):
                 entry.views += views
@@ -177,6 +185,6 @@ def _patience_ms(final: ChainState) -> int:
     return KEPT_OUT_MS + backlog_ms(final.membership.guest_count)
 
 
-def _period_ms(engine: Engine) -> int:
+def _period_ms(coordinator: ConsensusCoordinator) -> int:
     # The delay estimate Δ̂ would not do, because validators that have a veto can raise it at will.
-    return max(PERIOD_MS_MIN, PERIOD_ROUND_TRIPS * engine.timing.near_round_trip_ms)
+    return max(PERIOD_MS_MIN, PERIOD_ROUND_TRIPS * coordinator.timing.near_round_trip_ms)

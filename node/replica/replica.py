@@ -64,8 +64,8 @@ from consensus.protocol.messages import (
 from consensus.protocol.timing import earliest
 from consensus.protocol.validators import Validators
 from consensus.simplex.chain import LoadBlock
+from consensus.simplex.coordinator import genesis
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
-from consensus.simplex.engine import genesis
 from consensus.vss.keys import BoxKey, DiceKey
 from node.game.params import GameParams
 from node.game.receipts import BlockResult
@@ -192,8 +192,8 @@ class Replica:
         self._inclusion = InclusionList(self._mempool)
         self._held_up_ms = 0  # from when queued operations no longer wait for the action in flight
         self._epoch = self._create_epoch(base, state, recovered)
-        self.engine = self._epoch.engine
-        """The consensus engine of the current epoch, exposed for inspection."""
+        self.coordinator = self._epoch.coordinator
+        """The consensus coordinator of the current epoch, exposed for inspection."""
         self._outbox = Outbox(
             setup.identity,
             self._chain_context,
@@ -312,7 +312,7 @@ class Replica:
         Each operation first gets a dry run on the current state, and is refused immediately if that
         fails. The dry runs are skipped if more than `PREVIEWED_MAX` operations would be in flight.
         """
-        time_ms = max(self.engine.timing.table_clock(now), self._tip.time_ms + 1)
+        time_ms = max(self.coordinator.timing.table_clock(now), self._tip.time_ms + 1)
         self._effects += self._outbox.submit(batch, self.player, self._tip, time_ms)
         if self.is_validator and self.player is not None:
             operations = (submission.operation for submission in batch)
@@ -388,11 +388,11 @@ class Replica:
         """
         final, sync = self.final, self._transfer.sync
         return ReplicaStatus(
-            halted=self.engine.halted or self._transfer.falsehood,
-            disabled_reason=self.engine.sign_guard.disabled_reason,
-            floor=self.engine.sign_guard.floor,
+            halted=self.coordinator.halted or self._transfer.falsehood,
+            disabled_reason=self.coordinator.sign_guard.disabled_reason,
+            floor=self.coordinator.sign_guard.floor,
             lacks_key=self.player in final.membership.validator_slots and not self.is_validator,
-            progress=self.engine.progress(),
+            progress=self.coordinator.progress(),
             state_sync=(sync.height, sync.leaf_count) if sync and sync.is_syncing else None,
             rolls=self._epoch.rolls_waiting(),
             final=final,
@@ -418,7 +418,7 @@ class Replica:
 
     @property
     def notarized(self) -> ChainState:
-        """The state after `engine.tip`, or after the seal if that is a tail block."""
+        """The state after `coordinator.tip`, or after the seal if that is a tail block."""
         tip = self._tip
         if tip.position.flags == BlockFlag.TAIL:
             return self._epoch.execution.state_of(BlockHash(tip.receipts_root))
@@ -436,7 +436,7 @@ class Replica:
         Until then the node must keep running, because it may hold the only copy of the finalization
         that ended the previous epoch.
         """
-        return self._epoch.is_discharged and self.engine.has_quorum_in_epoch
+        return self._epoch.is_discharged and self.coordinator.has_quorum_in_epoch
 
     @property
     def peers_in_epoch(self) -> tuple[int, ...]:
@@ -453,7 +453,7 @@ class Replica:
         This rests on the finalized views that the validators have reported. The node counts toward
         the quorum if it is a validator. The result is False during state sync.
         """
-        reported, final_view = self._epoch.reported_final_views(), self.engine.final.view
+        reported, final_view = self._epoch.reported_final_views(), self.coordinator.final.view
         level = [
             slot
             for slot in self.final.membership.validator_slots
@@ -464,10 +464,10 @@ class Replica:
     @property
     def is_quiet(self) -> bool:
         """True if the replica is idle and cheap to restart, because its last snapshot is recent."""
-        if self.engine.sign_guard.disabled_reason:
+        if self.coordinator.sign_guard.disabled_reason:
             return False  # A restart would forget that another device has this node's key.
         is_syncing = self._transfer.is_syncing
-        is_busy = self.engine.is_active or self.final.closed or self.pending or is_syncing
+        is_busy = self.coordinator.is_active or self.final.closed or self.pending or is_syncing
         return not is_busy and self.final.height < self.snapshot_height + QUIET_BLOCKS
 
     def pop_replayed(self) -> list[BlockResult]:
@@ -487,7 +487,7 @@ class Replica:
     @property
     def has_lost_records(self) -> bool:
         """True if the journal may be a restored backup, which lacks some of the player's bets."""
-        return self._signing_floor != NO_SIGNING_FLOOR or self.engine.sign_guard.floor != 0
+        return self._signing_floor != NO_SIGNING_FLOOR or self.coordinator.sign_guard.floor != 0
 
     def loss_limit(self) -> LossLimit | None:
         """Return what a later state must leave to the local player, or None if that is unknown."""
@@ -524,7 +524,7 @@ class Replica:
             case Blocks() if is_syncing:
                 return self._transfer.on_response(sender, message, self.final.height)
             case Status() if is_syncing and message.ask:  # Silence would count as absence.
-                self._effects.append(Send(sender, self.engine.status_frame(now)))
+                self._effects.append(Send(sender, self.coordinator.status_frame(now)))
             case _ if is_syncing:
                 pass
             case Status() | GetCert() if message.epoch != self._epoch.number:
@@ -545,9 +545,9 @@ class Replica:
         answered_epoch, next_ms = self._next_catch_up_ms.get(peer, (0, 0))
         if now.mono_ms < next_ms and lower_epoch <= answered_epoch:
             return
-        self._next_catch_up_ms[peer] = lower_epoch, now.mono_ms + self.engine.delta_ms
+        self._next_catch_up_ms[peer] = lower_epoch, now.mono_ms + self.coordinator.delta_ms
         if epoch > self._epoch.number:
-            self._effects.append(Send(peer, self.engine.status_frame(now)))
+            self._effects.append(Send(peer, self.coordinator.status_frame(now)))
         elif (seal := self._seals.get(epoch)) is not None:
             self._effects.append(Send(peer, frame(FrameType.CERTIFICATE, seal)))
 
@@ -576,7 +576,7 @@ class Replica:
         # The player may never have agreed to the validators of a table that continues a game.
         limit = self.loss_limit if self.setup.start else lambda: None
         self._collect(self._transfer.advance(self.final, now, limit), now)
-        sync, guard = self._transfer.sync, self.engine.sign_guard
+        sync, guard = self._transfer.sync, self.coordinator.sign_guard
         if sync is not None and sync.block is not None and self._transfer.is_complete:
             header = sync.block.header
             epoch = header.epoch + (header.flags == BlockFlag.SEAL)
@@ -592,26 +592,26 @@ class Replica:
         self._submit_automatic_operations(now)
         has_more = True
         while has_more:
-            tip = self.engine.tip
+            tip = self.coordinator.tip
             if self._outbox.queued:
                 self._sign(now)
             committed = self._collect(self._epoch.advance(now), now)
             if self._outbox.queued:
-                has_more = committed or self.engine.tip is not tip
+                has_more = committed or self.coordinator.tip is not tip
             else:
                 has_more = committed and self._epoch.has_pending_work
         execution = self._epoch.execution
         if execution.final.closed and self._epoch.beacon is not None:
             self._effects += self.early_dice.reveal(execution.final, self._epoch.beacon)
-        tip_state = execution.state_of(self.engine.tip.hash)
+        tip_state = execution.state_of(self.coordinator.tip.hash)
         # A delayed action counts, or the batching delay would keep canceling the rebroadcast.
         has_pending = execution.has_actions(tip_state) or execution.eligible_ms() is not None
         self._effects += self._rebroadcaster.rebroadcast(
-            tip_state, self.engine.timing, now, has_pending=has_pending
+            tip_state, self.coordinator.timing, now, has_pending=has_pending
         )
         relays = self.is_validator and self.validators.f > 0
         self._effects += self._inclusion.advance(
-            execution.final, tip_state, self.engine, now, relays=relays
+            execution.final, tip_state, self.coordinator, now, relays=relays
         )
         return earliest(
             self._epoch.deadline_ms,
@@ -733,8 +733,8 @@ class Replica:
 
         The proof of the epoch change is stored for peers that are behind.
         """
-        previous, proof = self._epoch, self.engine.sealed
-        assert proof is not None, "the engine must be sealed once the seal is final"
+        previous, proof = self._epoch, self.coordinator.sealed
+        assert proof is not None, "the coordinator must be sealed once the seal is final"
         number = previous.number
         self._seals[number] = proof.data
         epoch_change = encode(build_epoch_change(state.result, previous.seal_proof(seal)))
@@ -748,9 +748,11 @@ class Replica:
             )
         )
         self._transfer.server.on_sealed(number, epoch_change, seal, encode_snapshot(state))
-        self._signing_floor = previous.engine.sign_guard.floor_for_next_epoch(state.position.view)
+        self._signing_floor = previous.coordinator.sign_guard.floor_for_next_epoch(
+            state.position.view
+        )
         self._epoch = self._create_epoch(seal, open_epoch(state, seal))
-        self.engine = self._epoch.engine
+        self.coordinator = self._epoch.coordinator
         self.budget.set_validators(state.membership.validator_slots)
         self._epoch.inherit(previous)
         self._records += self._transfer.on_epoch_entered(self._trusted_epoch())
@@ -773,17 +775,17 @@ class Replica:
 
     @property
     def _tip(self) -> ChainState:
-        return self._epoch.execution.state_of(self.engine.tip.hash)
+        return self._epoch.execution.state_of(self.coordinator.tip.hash)
 
     def _submit_automatic_operations(self, now: Now) -> None:
         """Queue the operations that this node submits without its player."""
-        final, is_disabled = self.final, bool(self.engine.sign_guard.disabled_reason)
+        final, is_disabled = self.final, bool(self.coordinator.sign_guard.disabled_reason)
         validator_slot = self.player if self.is_validator else None
         reporter = None if is_disabled else validator_slot
         report = self._absence.due_report(final.membership, reporter, self.linked, now.mono_ms)
         for operation in (
             self._timers.due_operation(
-                self._epoch.execution, validator_slot, self.engine.timing, now
+                self._epoch.execution, validator_slot, self.coordinator.timing, now
             ),
             # While a change waits for a roll, blocks could refuse this report again and again.
             None if final.closed and final.membership.needs_new_epoch else report,
@@ -798,7 +800,7 @@ class Replica:
 
         A node can lose that ability by being absent, or by losing its data or keys (PROTOCOL 13.2).
         """
-        final, player, guard = self.final, self.player, self.engine.sign_guard
+        final, player, guard = self.final, self.player, self.coordinator.sign_guard
         membership = final.membership
         if player is None or membership.has_ended or not membership.members[player].wants_vote:
             return None
@@ -814,11 +816,11 @@ class Replica:
             return None
         elif not self.is_validator:  # It has lost this epoch's keys.
             request = RenewEpoch(membership.epoch) if has_next_keys else None
-        elif has_lost_next_keys and guard.may_vote(self.engine.view):
+        elif has_lost_next_keys and guard.may_vote(self.coordinator.view):
             request = SetVote(1)  # Any action generates or registers other keys.
         elif not guard.floor or final.beacon.can_close() or not final.game.needs_roll():
             return None
-        elif guard.may_vote(self.engine.view):
+        elif guard.may_vote(self.coordinator.view):
             request = RenewEpoch(membership.epoch)
         else:
             # A new epoch would cut short the views in which this node watches for another device
@@ -827,10 +829,12 @@ class Replica:
         if request is None or (isinstance(request, RenewEpoch) and membership.needs_new_epoch):
             return None
         allowed_ms = membership.vote_request_ms(player)
-        return request if self._timers.may_request(allowed_ms, self.engine.timing, now) else None
+        return (
+            request if self._timers.may_request(allowed_ms, self.coordinator.timing, now) else None
+        )
 
     def _send_pending(self, peer: PeerId | None, now: Now) -> None:
-        clock_ms = self.engine.timing.table_clock(now)
+        clock_ms = self.coordinator.timing.table_clock(now)
         self._effects += self._rebroadcaster.send_pending(peer, self._tip, clock_ms)
 
     def _sign(self, now: Now) -> None:

@@ -6,7 +6,7 @@ import msgspec
 
 from consensus.beacon.participant import RollWaiting
 from consensus.evidence import OffenceKind
-from consensus.simplex.progress import EngineProgress
+from consensus.simplex.progress import ConsensusProgress
 from node.replica.state import ChainState
 
 
@@ -14,12 +14,12 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     """A point-in-time summary of one node's consensus, state sync and dice progress.
 
     Attributes:
-        halted: The reason why the engine halted, or "".
+        halted: The reason why the coordinator halted, or "".
         disabled_reason: The reason why this node has stopped voting, or "".
         floor: The view up to which this node must not vote, or None while it is still determining
             that from its peers.
         lacks_key: True if this node is a validator but does not have its key for this epoch.
-        progress: The progress of the consensus engine.
+        progress: The progress of the consensus coordinator.
         state_sync: While state sync pauses consensus, the target height and the number of leaves
             downloaded.
         rolls: The closed rolls whose secrets this node has not yet reconstructed.
@@ -36,7 +36,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     disabled_reason: str
     floor: int | None
     lacks_key: bool = False
-    progress: EngineProgress
+    progress: ConsensusProgress
     state_sync: tuple[int, int] | None = None
     rolls: tuple[RollWaiting, ...]
     final: ChainState

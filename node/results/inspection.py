@@ -280,7 +280,9 @@ def _rolls_after(replica: Replica, chain: StoredChain) -> Iterator[RollLogged]:
     )
     mempool = Mempool(context.chain_id, verify)
     mempool.prune(state.game.accounts, state.membership)
-    execution = Execution(context, replica.engine.final.hash, state, mempool, lambda _state: ())
+    execution = Execution(
+        context, replica.coordinator.final.hash, state, mempool, lambda _state: ()
+    )
     while (stored := chain.final(state.height + 1)) is not None and not state.is_sealed:
         block = parse_block(stored.header, stored.body)
         if block.hash != stored.hash or execution.execute(block.hash, block.header, block.body):

@@ -24,9 +24,9 @@ class HealthMonitor:
         Clients normally refresh when a block arrives. They need this event because these changes
         happen without a block. The event loop calls this after every step.
         """
-        engine = replica.engine
-        sign_guard, lead_ms = engine.sign_guard, engine.timing.clock_lead_ms
-        inputs = (engine, sign_guard.disabled_reason, sign_guard.floor, lead_ms, halt_text)
+        coordinator = replica.coordinator
+        sign_guard, lead_ms = coordinator.sign_guard, coordinator.timing.clock_lead_ms
+        inputs = (coordinator, sign_guard.disabled_reason, sign_guard.floor, lead_ms, halt_text)
         if inputs == self._last_inputs:
             return
         self._last_inputs = inputs

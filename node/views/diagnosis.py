@@ -15,7 +15,7 @@ from consensus.protocol.effects import VoteLogged
 from consensus.protocol.messages import VoteKind
 from consensus.protocol.validators import ValidatorIndex
 from consensus.simplex.double_sign_guard import recovery_reports_needed
-from consensus.simplex.progress import EngineProgress, ViewProgress
+from consensus.simplex.progress import ConsensusProgress, ViewProgress
 from node.game.session import Phase
 from node.game.state import GameState
 from node.replica.membership import OFFENCES, conviction_text, offence_text
@@ -416,7 +416,7 @@ def _lost_votes_note(status: ReplicaStatus, missing: Sequence[int]) -> str:
     return f"; {_names(status, restored)} {verb} a restored or copied data directory"
 
 
-def _stuck_view(progress: EngineProgress, n: int) -> ViewProgress:
+def _stuck_view(progress: ConsensusProgress, n: int) -> ViewProgress:
     """Return the view that is holding up consensus.
 
     This is normally the current view. If at most one validator has voted in it, the result is

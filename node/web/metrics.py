@@ -73,7 +73,7 @@ def _table_metrics(runtime: ProtocolRuntime) -> Iterator[Metric]:
         yield CounterMetricFamily(f"bitcraps_{name}", text, value=getattr(statistics, name))
     for name, text in GAUGES.items():
         yield _gauge(name, text, getattr(statistics, name))
-    yield _gauge("view", "Current consensus view", runtime.replica.engine.view)
+    yield _gauge("view", "Current consensus view", runtime.replica.coordinator.view)
     yield _gauge("halted", "1 if this node has halted permanently", bool(runtime.halted))
     yield _gauge(
         "taps_pending", "Actions of phones that are not final", runtime.guest_actions_pending

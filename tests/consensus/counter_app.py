@@ -1,4 +1,4 @@
-"""A replicated counter, the minimal application for testing the consensus engine alone.
+"""A replicated counter, the minimal application for testing the consensus coordinator alone.
 
 Each increment has a unique name and is counted once. A node broadcasts the increments that it
 accepts, and retransmits all pending increments until they are final.
@@ -18,7 +18,7 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import BlockHash, Body, FrameType, Header, frame, parse_frame
 from consensus.protocol.validators import ValidatorIndex, Validators
-from consensus.simplex.engine import BuiltBlock, Engine, genesis
+from consensus.simplex.coordinator import BuiltBlock, ConsensusCoordinator, genesis
 from netsim.cluster.counter_chain import CHAIN_ID, root_of
 from netsim.model.host import Disk
 from node.replica.effects import PeerId
@@ -104,7 +104,7 @@ class Counter:
 
 
 class CounterNode:
-    """A simulated node that runs the consensus engine on a `Counter`."""
+    """A simulated node that runs the consensus coordinator on a `Counter`."""
 
     def __init__(
         self, validators: Validators, index: int, key: Signer, verify: Verify, disk: Disk
@@ -112,7 +112,7 @@ class CounterNode:
         """Create validator `index` from its disk, and restore its own increments."""
         self._kid = validators.kids[index]
         self.app = Counter(genesis(CHAIN_ID).hash)
-        self.engine = Engine(
+        self.coordinator = ConsensusCoordinator(
             chain_id=CHAIN_ID,
             epoch=0,
             validators=validators,
@@ -135,23 +135,23 @@ class CounterNode:
     @property
     def deadline_ms(self) -> int | None:
         """The monotonic time at which `handle_deadline` must be called, or None."""
-        deadlines = (self.engine.deadline_ms, self._resend_ms)
+        deadlines = (self.coordinator.deadline_ms, self._resend_ms)
         return min((deadline for deadline in deadlines if deadline is not None), default=None)
 
     def start(self, now: Now) -> list[Effect]:
         """Start the node after a boot."""
-        self.engine.start(now)
+        self.coordinator.start(now)
         return self._step(now)
 
     def peer_up(self, peer: PeerId, now: Now, *, is_slow: bool = False) -> list[Effect]:
         """Handle a newly established link to `peer`."""
-        self.engine.timing.set_slow(ValidatorIndex(peer), is_slow=is_slow)
-        self.engine.peer_up(ValidatorIndex(peer), now)
+        self.coordinator.timing.set_slow(ValidatorIndex(peer), is_slow=is_slow)
+        self.coordinator.peer_up(ValidatorIndex(peer), now)
         return self._step(now)
 
     def peer_down(self, peer: PeerId, now: Now) -> list[Effect]:
         """Handle the loss of the link to `peer`."""
-        self.engine.peer_down(ValidatorIndex(peer))
+        self.coordinator.peer_down(ValidatorIndex(peer))
         return self._step(now)
 
     def receive(self, batch: Sequence[tuple[PeerId, bytes]], now: Now) -> list[Effect]:
@@ -167,7 +167,7 @@ class CounterNode:
                 assert isinstance(message, Envelope)
                 self.app.add(message.payload)
             else:
-                self.engine.receive(sender, frame_type, message, now)
+                self.coordinator.receive(sender, frame_type, message, now)
         return self._step(now)
 
     def entropy(self, data: bytes, now: Now) -> list[Effect]:
@@ -191,7 +191,7 @@ class CounterNode:
         return build_envelope(self._kid, name, bytes(64))
 
     def _step(self, now: Now) -> list[Effect]:
-        effects = self.engine.advance(now)
+        effects = self.coordinator.advance(now)
         if not self.app.pool:
             self._resend_ms, self._resends = None, 0
         elif self._resend_ms is None or now.mono_ms >= self._resend_ms:
@@ -201,6 +201,8 @@ class CounterNode:
                     Send(None, frame(FrameType.ACTION, self._envelope(name)))
                     for name in self.app.pool
                 ]
-            self._resend_ms = now.mono_ms + (RESEND_DELTAS * self.engine.delta_ms << self._resends)
+            self._resend_ms = now.mono_ms + (
+                RESEND_DELTAS * self.coordinator.delta_ms << self._resends
+            )
         pending, self._pending_effects = self._pending_effects, []
         return [*effects, *pending]

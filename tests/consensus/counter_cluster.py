@@ -6,7 +6,7 @@ from typing_extensions import override
 
 from consensus.encoding import digest
 from consensus.protocol.validators import Validators
-from consensus.simplex.engine import Tip
+from consensus.simplex.coordinator import Tip
 from netsim.checkers.invariants import Invariants, InvariantViolationError
 from netsim.cluster.adversary import AdversaryContext
 from netsim.cluster.counter_chain import CHAIN_ID, root_of
@@ -70,7 +70,7 @@ class CounterCluster:
     def _boot(self, index: int, disk: Disk) -> SimulatedNode:
         node = CounterNode(self.validators, index, self.keys[index], self.verify, disk)
         self.nodes[index : index + 1] = [node]
-        self.invariants.check_restart(index, node.engine.final.height, node.app.root)
+        self.invariants.check_restart(index, node.coordinator.final.height, node.app.root)
         adversary = self._adversaries.get(index)
         if adversary is None:
             return node
@@ -111,7 +111,7 @@ class CounterCluster:
 
     def finals(self) -> list[Tip]:
         """Return the newest finalized block of each running honest node."""
-        return [node.engine.final for node in self.running_nodes()]
+        return [node.coordinator.final for node in self.running_nodes()]
 
     def totals(self) -> list[int]:
         """Return the finalized count of each running honest node."""
@@ -119,7 +119,7 @@ class CounterCluster:
 
     def is_idle(self) -> bool:
         """Return True if no running honest node is active or has pending increments."""
-        return not any(node.engine.is_active or node.app.pool for node in self.running_nodes())
+        return not any(node.coordinator.is_active or node.app.pool for node in self.running_nodes())
 
     def settle(self, offline: Sequence[int] = ()) -> None:
         """Check liveness: heal all faults, then run until every pending increment is final.
@@ -141,7 +141,7 @@ class CounterCluster:
                 f"L the cluster has not converged after {LIVENESS_MS} ms: {self._describe_nodes()}"
             )
         for index in self.honest:
-            self.invariants.check_evidence(index, self.nodes[index].engine.evidence)
+            self.invariants.check_evidence(index, self.nodes[index].coordinator.evidence)
 
     def _has_converged(self) -> bool:
         finals = self.finals()
@@ -149,7 +149,8 @@ class CounterCluster:
 
     def _describe_nodes(self) -> str:
         return "; ".join(
-            f"{node.engine.me}: view {node.engine.view} final {node.engine.final.height} active "
-            f"{node.engine.is_active} pool {len(node.app.pool)}"
+            f"{node.coordinator.me}: view {node.coordinator.view} "
+            f"final {node.coordinator.final.height} active {node.coordinator.is_active} "
+            f"pool {len(node.app.pool)}"
             for node in self.running_nodes()
         )

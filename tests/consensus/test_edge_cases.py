@@ -28,21 +28,21 @@ from tests.consensus.simplex.harness import (
     NULLIFY,
     WALL_MS,
     BuiltBlock,
-    EngineHarness,
+    CoordinatorHarness,
 )
 
 # Consensus.
 
 
 def test_node_halts_at_startup_if_a_stored_final_block_fails_to_execute() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     good = harness.make_block(1)
     bad = BuiltBlock(replace(good.header, state_root=bytes(32)), good.body)
     harness.disk = [
         BlockLogged(hash=bad.hash, height=1, view=1, header=bad.header_bytes, body=bad.body_bytes),
         FinalLogged(height=1, view=1, hash=bad.hash, certificate=b""),
     ]
-    harness.start_engine()
+    harness.start_coordinator()
     (halt,) = [effect for effect in harness.effects if isinstance(effect, Halt)]
     assert "height 1 is invalid on this node (state root differs)" in halt.reason
     harness.add_action()
@@ -51,7 +51,7 @@ def test_node_halts_at_startup_if_a_stored_final_block_fails_to_execute() -> Non
 
 
 def test_non_final_block_evicted_from_memory_is_reloaded_from_the_journal() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     blocks = [harness.make_block(1, actions=(b"%d" % i,), time_ms=WALL_MS + i) for i in range(2)]
     stored = {block.hash: (block.header_bytes, block.body_bytes, b"") for block in blocks}
     base = genesis(CHAIN_ID)
@@ -75,8 +75,8 @@ def test_non_final_block_evicted_from_memory_is_reloaded_from_the_journal() -> N
     assert reloaded.header == blocks[0].header
 
 
-def test_engine_ignores_status_and_certificate_requests_of_another_epoch() -> None:
-    harness = EngineHarness()
+def test_coordinator_ignores_status_and_certificate_requests_of_another_epoch() -> None:
+    harness = CoordinatorHarness()
     harness.receive_proposal(harness.make_block(1))
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, harness.make_block(1).hash))
     harness.advance()
@@ -97,10 +97,10 @@ def with_epoch(status: Status, epoch: int) -> Status:
 
 
 def test_finalization_of_a_snapshots_block_is_verified_before_it_is_stored() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     # The snapshot's block became final through a descendant's finalization.
     base = Tip(5, 2, harness.make_block(1).hash, WALL_MS)
-    harness.start_engine(base, records=())
+    harness.start_coordinator(base, records=())
     sender = harness.others[0]
     good = harness.make_certificate(FINALIZE, 2, base.hash)
     forged = replace(good, signatures=good.signatures[::-1])
@@ -116,7 +116,7 @@ def test_finalization_of_a_snapshots_block_is_verified_before_it_is_stored() -> 
 
 
 def test_leaders_nullify_vote_is_rejected_if_its_signature_is_invalid() -> None:
-    harness = EngineHarness(n=7)
+    harness = CoordinatorHarness(n=7)
     leader = harness.validators.leader(1)
     payload = encode(VotePayload(NULLIFY, 0, 1, NO_DIGEST))
     forged = Envelope(harness.validators.kids[leader], payload, bytes(64))
@@ -127,7 +127,7 @@ def test_leaders_nullify_vote_is_rejected_if_its_signature_is_invalid() -> None:
 
 
 def test_evidence_with_wrong_item_kind_or_malformed_vote_digest_is_rejected() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     vote_a, vote_b = (harness.sign_vote(1, NOTARIZE, 1, bytes([i]) * 32) for i in (1, 2))
     notarize_without_digest = harness.sign_vote(1, NOTARIZE, 1, NO_DIGEST)
     nullify_with_digest = harness.sign_vote(1, NULLIFY, 1, bytes([1]) * 32)

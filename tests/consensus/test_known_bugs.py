@@ -8,15 +8,15 @@ from consensus.beacon.state import BeaconState
 from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, encode
 from consensus.protocol.messages import FrameType
-from tests.consensus.simplex.harness import CHAIN_ID, DELTA_MS, NULLIFY, EngineHarness
+from tests.consensus.simplex.harness import CHAIN_ID, DELTA_MS, NULLIFY, CoordinatorHarness
 
 
 def test_certificate_for_a_distant_view_causes_only_a_few_requests() -> None:
     # ava-labs #558 to #562: one high certificate made a node request everything below it.
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_certificate(harness.make_certificate(NULLIFY, 50_000))
     harness.advance(4 * DELTA_MS)
-    assert harness.engine.view == 50_001
+    assert harness.coordinator.view == 50_001
     assert (
         len(harness.sent_frames(FrameType.GET_CERT))
         + len(harness.sent_frames(FrameType.GET_BLOCKS))
@@ -26,19 +26,19 @@ def test_certificate_for_a_distant_view_causes_only_a_few_requests() -> None:
 
 def test_leaders_own_proposal_passes_validation_at_another_node() -> None:
     # CometBFT #5204: a proposer built a block that its own validation would reject.
-    harness = EngineHarness(leads_view=3)
+    harness = CoordinatorHarness(leads_view=3)
     harness.add_action()
     for view in (1, 2):
         harness.receive_certificate(harness.make_certificate(NULLIFY, view))
     harness.advance()
     [(header, body)] = harness.sent_proposals()
-    other_node = EngineHarness()
-    assert other_node.engine._check_proposal(header, body) == ""
+    other_node = CoordinatorHarness()
+    assert other_node.coordinator._check_proposal(header, body) == ""
 
 
 def test_flag_that_marks_a_secret_dealer_as_faulty_is_part_of_the_state_root() -> None:
     # Sui #26856, iota #12867: a beacon result was kept only in memory.
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     context = BeaconContext(CHAIN_ID, 0, harness.validators, verify)
     state = BeaconState.genesis(context)
     first, *others = state.leaves()

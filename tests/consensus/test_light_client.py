@@ -24,10 +24,10 @@ from tests.consensus.simplex.harness import (
     NOTARIZE,
     NULLIFY,
     BuiltBlock,
-    EngineHarness,
+    CoordinatorHarness,
 )
 
-HARNESS = EngineHarness()
+HARNESS = CoordinatorHarness()
 KEYS = [key.public_key for key in HARNESS.keys]
 FIRST = HARNESS.make_block(1, actions=(b"a",))
 SECOND = HARNESS.make_block(2, FIRST, actions=(b"b",))

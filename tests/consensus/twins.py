@@ -155,7 +155,7 @@ def run_scenario(scenario: TwinsScenario) -> CounterCluster:
     cluster = CounterCluster(n, 1, adversaries={byzantine: make_twins})
     # Skip the startup check, which would otherwise prevent votes in the first views.
     for node in (*cluster.nodes, *pairs[0].nodes):
-        node.engine.sign_guard.is_waiting_for_peers = False
+        node.coordinator.sign_guard.is_waiting_for_peers = False
     network = cluster.network
     network.should_drop = lambda sender, receiver, data: (
         byzantine not in (sender, receiver)

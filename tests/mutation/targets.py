@@ -32,7 +32,7 @@ AREAS = {
             "consensus/beacon/state.py": (),
             "consensus/simplex/chain.py": (),
             "consensus/vss/dealing.py": (),
-            "consensus/simplex/engine.py": (),
+            "consensus/simplex/coordinator.py": (),
             "consensus/evidence.py": (),
             "consensus/light_client.py": (),
             "consensus/crypto/merkle.py": (),
@@ -44,7 +44,7 @@ AREAS = {
             "consensus/simplex/votes.py": (),
         },
         (
-            "tests/consensus/simplex/test_engine.py",
+            "tests/consensus/simplex/test_coordinator.py",
             "tests/consensus/simplex/test_views.py",
             "tests/consensus/test_evidence.py",
             "tests/consensus/test_light_client.py",
@@ -384,7 +384,7 @@ REASONS: Mapping[str, str] = {
         "shorter paths fail verification, and the excess of longer paths is never read"
     ),
     (
-        "consensus/simplex/engine.py Engine._recheck_signing_floor: "
+        "consensus/simplex/coordinator.py ConsensusCoordinator._recheck_signing_floor: "
         "guard.journal_is_complete and (not unknown_votes)"
     ): ("an optimization: if no vote may have been lost, there is nothing to recheck"),
     "consensus/protocol/messages.py parse_frame: record is None": (

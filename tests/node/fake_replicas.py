@@ -64,7 +64,7 @@ class ScriptedReplica:
     """
 
     final = EMPTY_STATE
-    engine = SimpleNamespace(
+    coordinator = SimpleNamespace(
         view=1,
         sign_guard=SimpleNamespace(disabled_reason="", floor=0),
         timing=SimpleNamespace(clock_lead_ms=None),

@@ -59,7 +59,7 @@ def leader_of(cluster: CrapsCluster) -> int:
     """Return the member slot of the current leader."""
     replica = cluster.replicas[0]
     validator_slots = replica.final.membership.validator_slots
-    return validator_slots[replica.validators.leader(replica.engine.view)]
+    return validator_slots[replica.validators.leader(replica.coordinator.view)]
 
 
 def release_to_leader(cluster: CrapsCluster, held: Sequence[SentFrame]) -> None:

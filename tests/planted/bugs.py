@@ -41,8 +41,8 @@ from consensus.protocol.effects import (
     VoteLogged,
 )
 from consensus.protocol.messages import FrameType
+from consensus.simplex.coordinator import ConsensusCoordinator
 from consensus.simplex.dissemination import Dissemination
-from consensus.simplex.engine import Engine
 from consensus.simplex.views import Views
 from consensus.simplex.votes import Tally
 from netsim.checkers import accounting
@@ -200,9 +200,9 @@ def _finalize_nullified(patcher: Patcher) -> None:
 
     That is, it votes to finalize a consensus view although it has already voted to skip that view.
     """
-    vote = Engine._try_finalize
+    vote = ConsensusCoordinator._try_finalize
 
-    def finalize_ignoring_nullify(self: Engine) -> bool:
+    def finalize_ignoring_nullify(self: ConsensusCoordinator) -> bool:
         saved = [(view_state, view_state.nullify) for view_state in self._views.open]
         for view_state, _ in saved:
             view_state.nullify = None
@@ -211,7 +211,7 @@ def _finalize_nullified(patcher: Patcher) -> None:
             view_state.nullify = nullify
         return fired
 
-    patcher.patch(Engine, "_try_finalize", finalize_ignoring_nullify)
+    patcher.patch(ConsensusCoordinator, "_try_finalize", finalize_ignoring_nullify)
 
 
 @bug("no-retransmission", rule="L", scenario="lossy", seeds=10)
@@ -254,7 +254,7 @@ def _early_reveal(patcher: Patcher) -> None:
     advance = Epoch.advance
 
     def reveal_at_tip(self: Epoch, now: Any) -> Any:
-        tip = self.engine.tip.hash
+        tip = self.coordinator.tip.hash
         state = self.execution.state_of(tip)
         if self.beacon is not None and state is not self.execution.final:
             self.beacon.finalized(state.beacon, now, block=tip, needed=True)

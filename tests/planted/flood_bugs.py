@@ -6,7 +6,7 @@ Earlier versions had bugs of each kind.
 from collections.abc import Iterable
 
 from consensus.protocol.messages import BlockHash, FrameType, frame
-from consensus.simplex.engine import BuiltBlock
+from consensus.simplex.coordinator import BuiltBlock
 from netsim.runner.patcher import Patcher
 from node.game.operations import Roll, Tick
 from node.replica import block_space, guest_budget, mempool

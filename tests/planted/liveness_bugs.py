@@ -12,7 +12,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from consensus.beacon.participant import Beacon
-from consensus.simplex import engine
+from consensus.simplex import coordinator
 from consensus.simplex.backoff import ViewBackoff
 from consensus.simplex.block_sync import Fetch
 from netsim.runner.patcher import Patcher
@@ -82,7 +82,7 @@ def _long_fetch_abandoned(patcher: Patcher) -> None:
 
     patcher.patch(Fetch, "is_dead_end", property(is_dead_end))
     # With the pauses, the chain of non-final blocks would not reach the limit within a run.
-    patcher.patch(engine, "pause_ms", lambda *_args: 0)
+    patcher.patch(coordinator, "pause_ms", lambda *_args: 0)
 
 
 @bug("backoff-ends-early", rule="L", scenario="own-blocks-only", seeds=5)

@@ -178,10 +178,10 @@ def _notarized_block_dropped(patcher: Patcher) -> None:
     """A game continues from the founders' last final block."""
 
     def from_final(table: Any, replica: Replica) -> Any:
-        final, bytes_of = replica.engine.final, replica.engine.bytes_of
+        final, bytes_of = replica.coordinator.final, replica.coordinator.bytes_of
         certificate = (bytes_of(final.hash) or (b"",))[-1]
         behind: Any = SimpleNamespace(
-            engine=SimpleNamespace(tip=final, bytes_of=bytes_of, tip_certificate=certificate),
+            coordinator=SimpleNamespace(tip=final, bytes_of=bytes_of, tip_certificate=certificate),
             notarized=replica.final,
             epoch_changes=replica.epoch_changes,
             known_shares=replica.known_shares,

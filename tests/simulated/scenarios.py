@@ -144,7 +144,7 @@ def run_lost_finalization(n: int, seed: int) -> None:
     )
     table.increment(b"x", at=(lagging_node + 1) % n)
     network.run(1_070)
-    final_heights = [node.engine.final.height for node in table.nodes]
+    final_heights = [node.coordinator.final.height for node in table.nodes]
     assert final_heights[lagging_node] == 0, "the scenario requires one node to lag behind"
     assert sum(final_heights) == n - 1, (
         "the scenario requires all other nodes to have finalized the block"
@@ -237,7 +237,7 @@ def run_split_certificates(n: int, seed: int) -> None:
             data, VoteKind.NULLIFY if to in notarizers else VoteKind.NOTARIZE, view=1
         )
     )
-    while min(node.engine.view for node in table.nodes) < 3:
+    while min(node.coordinator.view for node in table.nodes) < 3:
         network.run(network.now_ms + 1)
         assert network.now_ms < 10_000, "the scenario requires both certificates"
     network.run(network.now_ms + 100)

@@ -19,7 +19,7 @@ PROPOSALS = (FrameType.DRAFT, FrameType.PROPOSAL)
 
 def leader(table: CrapsCluster, views_ahead: int = 0) -> int:
     replica = table.replicas[0]
-    index = replica.validators.leader(replica.engine.view + views_ahead)
+    index = replica.validators.leader(replica.coordinator.view + views_ahead)
     return replica.final.membership.validator_slots[index]
 
 
@@ -71,7 +71,7 @@ def test_cheater_that_hides_its_actions_from_three_leaders_takes_no_vote() -> No
         wait(table, 31_000)
     replica = table.replicas[0]
     assert (replica.final.membership.epoch, reports(table)) == (0, [()] * 7)
-    assert replica.engine.view > replica.final.height + 10, "the attack must nullify views"
+    assert replica.coordinator.view > replica.final.height + 10, "the attack must nullify views"
 
 
 def test_two_cheaters_cannot_drop_online_validators_while_two_others_are_away() -> None:
@@ -231,7 +231,7 @@ def test_new_validator_that_enters_the_epoch_first_needs_no_answer_from_a_cheate
     table.submit(4, SetVote(1))
     table.run_until(lambda: all(replica.final.membership.epoch for replica in table.replicas))
     wait(table, 1_000)
-    assert table.replicas[4].engine.sign_guard.journal_is_complete
+    assert table.replicas[4].coordinator.sign_guard.journal_is_complete
 
 
 def test_return_of_a_validator_whose_drop_waits_for_a_roll_causes_no_stream_of_blocks() -> None:

@@ -87,7 +87,7 @@ def test_node_that_lost_its_store_votes_only_above_the_view_in_its_watermark_fil
     assert after
     assert min(view for view, *_ in after) == watermark + 1
     assert conflicting_views(before, after) == []
-    assert not table.replicas[1].engine.sign_guard.disabled_reason
+    assert not table.replicas[1].coordinator.sign_guard.disabled_reason
 
 
 @pytest.mark.slow
@@ -105,7 +105,7 @@ def test_node_that_lost_store_and_watermark_file_learns_its_first_safe_view_from
     assert min(view for view, *_ in after) > floor.view
     assert floor.view > max(view for view, *_ in before)
     assert conflicting_views(before, after) == []
-    assert not table.replicas[1].engine.sign_guard.disabled_reason
+    assert not table.replicas[1].coordinator.sign_guard.disabled_reason
 
 
 @pytest.mark.slow
@@ -165,7 +165,7 @@ def test_wiped_node_commits_no_offence_after_second_restart(watermark_lost: bool
     table.floors[1] = UNKNOWN_FLOOR if watermark_lost else SigningFloor(*watermark)
     restart_with_disk(table, 1, Disk())
     table.play(3, limit_ms=900_000)
-    while table.replicas[1].engine.final.view < watermark[1] + 5:
+    while table.replicas[1].coordinator.final.view < watermark[1] + 5:
         table.play(len(table.rolls) + 1, limit_ms=900_000)
     assert stored_votes(table, 1), "the node should be voting again by now"
     table.network.crash(1)
@@ -201,16 +201,16 @@ def test_restored_node_abstains_for_some_views_after_receiving_its_lost_votes() 
     before = stored_votes(table, 2)
     restart_with_disk(table, 2, backup)
     table.network.run(table.network.now_ms + 1_000)
-    engine = table.replicas[2].engine
-    assert engine.sign_guard.floor is not None
-    assert engine.sign_guard.floor >= max(view for view, *_ in before) + ABSTAIN_VIEWS
+    coordinator = table.replicas[2].coordinator
+    assert coordinator.sign_guard.floor is not None
+    assert coordinator.sign_guard.floor >= max(view for view, *_ in before) + ABSTAIN_VIEWS
     # The node may also have lost the record of a dealing.
     beacon = table.replicas[2]._epoch.beacon
     assert beacon is not None
     assert not beacon.journal_is_complete
     table.play(12, limit_ms=900_000)
-    assert max(view for view, *_ in stored_votes(table, 2)) > engine.sign_guard.floor
-    assert not engine.sign_guard.disabled_reason
+    assert max(view for view, *_ in stored_votes(table, 2)) > coordinator.sign_guard.floor
+    assert not coordinator.sign_guard.disabled_reason
     assert_no_offences(table)
 
 
@@ -226,7 +226,7 @@ def test_own_old_votes_in_synced_blocks_do_not_disable_voting() -> None:
     table.play(12, limit_ms=900_000)
     restart_with_disk(table, 1, backup)
     table.play(16, limit_ms=900_000)
-    assert not table.replicas[1].engine.sign_guard.disabled_reason
+    assert not table.replicas[1].coordinator.sign_guard.disabled_reason
     assert max(stored_votes(table, 1)) > max(before)
     assert conflicting_views(before, stored_votes(table, 1)) == []
     assert_no_offences(table)
@@ -242,8 +242,8 @@ def test_restored_node_stops_voting_when_another_device_votes_with_its_key() -> 
     restart_with_disk(table, 2, backup)
     table.network.run(table.network.now_ms + 1_000)
     vote_from_other_device(table, 2)
-    engine = table.replicas[2].engine
-    assert "another device uses the key" in engine.sign_guard.disabled_reason
+    coordinator = table.replicas[2].coordinator
+    assert "another device uses the key" in coordinator.sign_guard.disabled_reason
     assert explain(table.replicas[2].status()).cause is Cause.VOTING_DISABLED
 
 
@@ -256,8 +256,8 @@ def test_node_restarted_with_intact_store_has_no_restriction_on_voting(table: Cr
     table.play(4, limit_ms=900_000)
     table.settle()
     for replica in table.replicas:
-        assert replica.engine.sign_guard.floor == 0
-        assert not replica.engine.sign_guard.disabled_reason
+        assert replica.coordinator.sign_guard.floor == 0
+        assert not replica.coordinator.sign_guard.disabled_reason
     assert any(isinstance(r, BlockLogged) for r in table.network.hosts[0].disk.records)
 
 
@@ -292,9 +292,9 @@ def vote_from_other_device(table: CrapsCluster, index: int) -> None:
     This simulates a second device that uses the same key.
     """
     replica = table.replicas[index]
-    key = replica.engine._signer
+    key = replica.coordinator._signer
     assert key is not None
-    epoch, view = replica.final.membership.epoch, replica.engine.view + 2
+    epoch, view = replica.final.membership.epoch, replica.coordinator.view + 2
     payload = vote_payload(VoteKind.NULLIFY, epoch, view, NO_DIGEST)
     vote = frame(FrameType.VOTE, sign_envelope(key, Domain.VOTE, table.chain_id, payload))
     sender = PeerId(0)
@@ -322,13 +322,13 @@ def test_node_restored_to_previous_epoch_checks_with_peers_before_voting_in_next
     table.network.run(table.network.now_ms + 5_000)
     assert table.replicas[2].final.membership.epoch == 1
     # One responding peer is not enough.
-    assert table.replicas[2].engine.sign_guard.is_waiting_for_peers
+    assert table.replicas[2].coordinator.sign_guard.is_waiting_for_peers
     for offline_host in (1, 3, 4):
         table.network.boot(offline_host)
     place_bets(table, 12)
     assert table.replicas[2].final.membership.epoch == 1
     assert table.replicas[2].is_validator
-    assert table.replicas[2].engine.sign_guard.floor
+    assert table.replicas[2].coordinator.sign_guard.floor
     assert votes_in_epoch(table, 1) == 0
     assert not table.replicas[0].final.membership.members[2].offence
 
@@ -338,11 +338,11 @@ def test_voting_stays_disabled_in_next_epoch_if_key_is_unchanged() -> None:
     table = table_with_passive_validator()
     place_bets(table, 12)
     vote_from_other_device(table, 2)
-    assert table.replicas[2].engine.sign_guard.disabled_reason
+    assert table.replicas[2].coordinator.sign_guard.disabled_reason
     table.change_vote(4, 0)
     place_bets(table, 12)
     assert table.replicas[2].is_validator
-    assert table.replicas[2].engine.sign_guard.disabled_reason
+    assert table.replicas[2].coordinator.sign_guard.disabled_reason
     assert votes_in_epoch(table, 1) == 0
 
 
@@ -366,9 +366,9 @@ def test_node_restored_without_epoch_keys_becomes_follower_and_does_not_vote() -
 def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(seed: int) -> None:
     """Both devices receive every message. The cluster must make progress and never fork.
 
-    The invariant checker covers the honest nodes. The engine asserts that the votes of one device
-    never conflict. Votes of different devices may conflict until one device receives a vote that it
-    did not cast.
+    The invariant checker covers the honest nodes. The coordinator asserts that the votes of one
+    device never conflict. Votes of different devices may conflict until one device receives a vote
+    that it did not cast.
     """
     twin_index = seed % 4
     pairs: list[TwinPair] = []
@@ -390,11 +390,11 @@ def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(
     table.settle()
     assert all(total >= 40 for total in table.totals())
     disabled_reasons = [
-        node.engine.sign_guard.disabled_reason
+        node.coordinator.sign_guard.disabled_reason
         for node in pairs[0].nodes
-        if node.engine.sign_guard.disabled_reason
+        if node.coordinator.sign_guard.disabled_reason
     ]
-    proofs = [proof for index in table.honest for proof in table.nodes[index].engine.evidence]
+    proofs = [proof for index in table.honest for proof in table.nodes[index].coordinator.evidence]
     assert disabled_reasons or not proofs, "the devices equivocated, but neither stopped voting"
 
 
@@ -433,7 +433,7 @@ def test_voting_stays_disabled_with_next_keys_that_the_other_device_may_also_hav
     restart_with_disk(table, 2, copy.deepcopy(table.network.hosts[2].disk))
     table.network.run(table.network.now_ms + 1_000)
     vote_from_other_device(table, 2)
-    assert table.replicas[2].engine.sign_guard.disabled_reason
+    assert table.replicas[2].coordinator.sign_guard.disabled_reason
     for _ in range(5):
         table.submit_and_wait(0, SetVote(1))
     table.change_vote(4, 0)

@@ -124,13 +124,13 @@ def test_evidence_after_fork_by_f_plus_1_validators_identifies_exactly_those(n: 
     offenders: dict[int, None] = {}
     for index in table.honest:
         for certificate in certificates:
-            table.nodes[index].engine.receive(
+            table.nodes[index].coordinator.receive(
                 ValidatorIndex(index),
                 FrameType.CERTIFICATE,
                 certificate,
                 table.network.clock(index),
             )
-        proofs = table.nodes[index].engine.evidence
+        proofs = table.nodes[index].coordinator.evidence
         table.invariants.check_evidence(index, proofs)
         for proof in proofs:
             offence = verify_evidence(proof, table.validators, CHAIN_ID, 0, table.verify)

@@ -26,14 +26,14 @@ def playing_table(n: int) -> CrapsCluster:
 def clock_error_ms(table: CrapsCluster) -> int:
     """Return how far the table clock of host 1 is ahead of the true time."""
     clock = table.network.clock
-    return table.replicas[1].engine.timing.table_clock(clock(1)) - clock(0).wall_ms
+    return table.replicas[1].coordinator.timing.table_clock(clock(1)) - clock(0).wall_ms
 
 
 def failed_views(table: CrapsCluster) -> int:
     """Return the number of views that produced no block during the next two rolls."""
-    before = table.replicas[0].engine.final
+    before = table.replicas[0].coordinator.final
     table.play(len(table.rolls) + 2, 2 * ROLL_MS)
-    after = table.replicas[0].engine.final
+    after = table.replicas[0].coordinator.final
     return (after.view - before.view) - (after.height - before.height)
 
 

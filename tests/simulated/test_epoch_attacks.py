@@ -125,11 +125,13 @@ def test_last_block_of_epoch_is_finalized_even_if_its_leader_crashes() -> None:
         table.play(1, limit_ms=300_000)
         replicas, network = table.replicas, table.network
         table.submit(0, SetVote(0))
-        while not any(replica.engine.tip.height > replica.final.height for replica in replicas):
+        while not any(
+            replica.coordinator.tip.height > replica.final.height for replica in replicas
+        ):
             network.run(network.now_ms + 1)
-        engine = replicas[0].engine
-        leader = replicas[0].validators.leader(max(r.engine.tip.view for r in replicas))
-        assert not engine.halted
+        coordinator = replicas[0].coordinator
+        leader = replicas[0].validators.leader(max(r.coordinator.tip.view for r in replicas))
+        assert not coordinator.halted
         crashed = replicas[0].final.membership.validator_slots[leader]
         network.crash(crashed)
         others = [replica for index, replica in enumerate(replicas) if index != crashed]

@@ -35,12 +35,12 @@ def advance_two_epochs(table: CrapsCluster) -> None:
 
 def vote_for(table: CrapsCluster, block: int) -> bytes:
     """Return the offender's notarize vote in the current view for a fake block number."""
-    key, replica = table.replicas[OFFENDER].engine._signer, table.replicas[0]
+    key, replica = table.replicas[OFFENDER].coordinator._signer, table.replicas[0]
     assert key is not None
     payload = vote_payload(
         VoteKind.NOTARIZE,
         replica.final.membership.epoch,
-        replica.engine.view,
+        replica.coordinator.view,
         digest("x", block.to_bytes(2, "big")),
     )
     return sign_envelope(key, Domain.VOTE, table.chain_id, payload)
@@ -59,7 +59,7 @@ def stored_evidence(table: CrapsCluster, index: int) -> list[EvidenceLogged]:
 
 def is_trusted(table: CrapsCluster, index: int, slot: int = OFFENDER) -> bool:
     epoch = table.replicas[index]._epoch
-    return epoch.engine._views.is_trusted(epoch._index[slot])
+    return epoch.coordinator._views.is_trusted(epoch._index[slot])
 
 
 def is_convicted(table: CrapsCluster) -> bool:
@@ -163,7 +163,7 @@ def test_convicted_validator_causes_no_view_timeouts_before_its_removal(
     network, membership = table.network, table.replicas[0].final.membership
     network.perform(0, equivocate(table))
     bet_until_convicted(table)
-    assert table.replicas[OFFENDER].engine.sign_guard.disabled_reason
+    assert table.replicas[OFFENDER].coordinator.sign_guard.disabled_reason
     latencies_ms = []
     while table.replicas[0].final.membership.epoch == membership.epoch:
         start_ms = network.now_ms

@@ -26,7 +26,7 @@ def test_safety_holds_when_nodes_mark_different_validators_as_faulty(
 
     def mark_random_suspect() -> None:
         node = rng.choice(table.running_nodes() or table.nodes)
-        node.engine.mark_faulty(ValidatorIndex(rng.choice(suspects)))
+        node.coordinator.mark_faulty(ValidatorIndex(rng.choice(suspects)))
 
     for _ in range(2 * n):
         network.at(rng.randrange(15_000), mark_random_suspect)

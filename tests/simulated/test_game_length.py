@@ -78,7 +78,7 @@ def test_bots_play_a_whole_match_that_can_be_audited_and_proved(tmp_path: Path) 
     while ended_after(table, 1_000) != {True}:
         assert table.network.now_ms < 10 * MINUTE_MS
         for me, replica in enumerate(table.replicas):
-            clock_ms = replica.engine.timing.table_clock(table.network.clock(me))
+            clock_ms = replica.coordinator.timing.table_clock(table.network.clock(me))
             view = build_view(
                 replica.final.game, (), table="t", names=("Ann", "Ben"), me=me,
                 state_root=replica.final.root, clock_ms=clock_ms,

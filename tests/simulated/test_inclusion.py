@@ -12,7 +12,7 @@ from consensus.crypto.signing import Domain, Signer, key_id, sign_envelope
 from consensus.encoding import digest, encode
 from consensus.protocol.messages import FrameType, VoteKind, frame
 from consensus.protocol.validators import ValidatorIndex
-from consensus.simplex.engine import Engine
+from consensus.simplex.coordinator import ConsensusCoordinator
 from netsim.model.distributions import DurationDistribution
 from netsim.model.network_model import Links
 from node.game.craps.bets import CrapsBet
@@ -147,7 +147,7 @@ def test_bets_behind_one_that_is_held_until_the_close_count_too(
 @pytest.mark.parametrize("is_one_offline", [False, True])
 def test_cheaters_gain_no_time_by_seeming_distant(is_one_offline: bool) -> None:
     table = open_betting(4, [1, 2])
-    timing = table.replicas[VICTIM].engine.timing
+    timing = table.replicas[VICTIM].coordinator.timing
     if is_one_offline:
         timing.on_link_lost(ValidatorIndex(3))
     for cheater in (1, 2):
@@ -211,10 +211,12 @@ def test_frozen_block_time_is_a_stall_and_does_not_use_up_the_rate_limit(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     """A veto lets only its own blocks pass, so every block has the time that it chooses."""
-    table, build = open_betting(2, [SHOOTER]), Engine._build
+    table, build = open_betting(2, [SHOOTER]), ConsensusCoordinator._build
     with monkeypatch.context() as frozen:
         frozen.setattr(
-            Engine, "_build", lambda own, tip, proof, _ms: build(own, tip, proof, tip.time_ms + 1)
+            ConsensusCoordinator,
+            "_build",
+            lambda own, tip, proof, _ms: build(own, tip, proof, tip.time_ms + 1),
         )
         wait(table, PARAMS.betting_max_ms - HEARTBEATS_MAX * HEARTBEAT_MS + 20_000)
         diagnosis = diagnose(table, VICTIM)
@@ -242,7 +244,7 @@ def test_action_that_is_shown_to_one_validator_is_final_before_it_is_overdue(
     """A cheater can keep the rebroadcasts at their longest interval, as they are here."""
     monkeypatch.setattr(rebroadcast, "RESEND_DELTAS", 256)
     cheater, table = 3, open_betting(4, [3])
-    leader = table.validators.leader(table.replicas[0].engine.view)
+    leader = table.validators.leader(table.replicas[0].coordinator.view)
     target = next(host for host in table.honest if host != leader)
     seq = table.replicas[target].final.game.accounts[cheater].seq + 1
     action = sign_action(table.key_of(cheater), table.chain_id, cheater, seq, [Sit(0)])

@@ -78,7 +78,7 @@ def test_removed_node_keeps_running_while_it_is_still_a_validator() -> None:
     leaver = table.replicas[3]
     assert leaver.final.membership.is_removed(3)
     assert leaver.is_validator
-    assert leaver.engine.has_quorum_in_epoch
+    assert leaver.coordinator.has_quorum_in_epoch
     assert not leaver.is_done
 
 

@@ -101,7 +101,7 @@ def test_single_block_is_finalized_after_more_nullified_views_than_any_limit() -
     table = CounterCluster(4, seed=4, links=slow_links)
     table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.PROPOSAL
     table.increment(b"x", at=0)
-    while min(node.engine.view for node in table.nodes) < SKIPS_MAX + VOTE_VIEWS_MAX:
+    while min(node.coordinator.view for node in table.nodes) < SKIPS_MAX + VOTE_VIEWS_MAX:
         table.network.run(table.network.now_ms + 60_000)
     table.network.should_drop = None
     table.settle()
@@ -119,7 +119,7 @@ def test_view_timeout_backoff_resets_after_blocks_of_two_leaders_are_finalized()
     table.settle()
     table.increment(b"y")
     table.settle()
-    table.network.crash(table.validators.leader(table.nodes[0].engine.view))
+    table.network.crash(table.validators.leader(table.nodes[0].coordinator.view))
     start_ms = table.network.now_ms
     table.increment(b"z")
     while min(table.totals()) < 3:
@@ -165,11 +165,11 @@ def test_restarted_node_resumes_near_its_last_view_without_double_signing() -> N
     table.network.should_drop = lambda _from, _to, data: data[0] == FrameType.PROPOSAL
     table.increment(b"x", at=0)
     table.network.run(5_000)
-    view = table.nodes[1].engine.view
+    view = table.nodes[1].coordinator.view
     assert view > 2
     table.network.crash(1)
     table.network.boot(1)
-    assert table.nodes[1].engine.view >= view - 1
+    assert table.nodes[1].coordinator.view >= view - 1
     records = table.network.hosts[1].disk.records
     assert any(isinstance(r, CertificateLogged) and r.kind == VoteKind.NULLIFY for r in records)
     table.network.should_drop = None

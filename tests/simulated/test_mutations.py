@@ -14,8 +14,8 @@ import consensus.simplex.recovery
 import netsim.checkers.invariants
 from consensus.protocol.effects import Effect, Now
 from consensus.protocol.messages import NO_DIGEST, VoteKind
+from consensus.simplex.coordinator import ConsensusCoordinator
 from consensus.simplex.dissemination import Dissemination
-from consensus.simplex.engine import Engine
 from consensus.simplex.views import Views
 from tests.simulated import scenarios
 from tests.simulated.scenarios import first_failure
@@ -32,9 +32,9 @@ def quorum_of_2f_plus_1(patch: Patch) -> None:
 
 def fresh_votes_on_rebroadcast(patch: Patch) -> None:
     """Sign new votes on retransmission instead of resending the stored ones."""
-    advance = Engine.advance
+    advance = ConsensusCoordinator.advance
 
-    def advance_with_new_votes(self: Engine, now: Now) -> list[Effect]:
+    def advance_with_new_votes(self: ConsensusCoordinator, now: Now) -> list[Effect]:
         retries = self._dissemination._retries
         effects = advance(self, now)
         if self._dissemination._retries <= retries:
@@ -51,7 +51,7 @@ def fresh_votes_on_rebroadcast(patch: Patch) -> None:
             view_state.nullify, view_state.finalize = saved
         return [*effects, *advance(self, now)]
 
-    patch.setattr(Engine, "advance", advance_with_new_votes)
+    patch.setattr(ConsensusCoordinator, "advance", advance_with_new_votes)
 
 
 def skipped_views_not_checked(patch: Patch) -> None:
@@ -75,9 +75,9 @@ def votes_lost_on_restart(patch: Patch) -> None:
 
 def ancestry_from_local_certificates_only(patch: Patch) -> None:
     """Validate a block's ancestry only with local certificates, and never ask for or get others."""
-    try_notarize = Engine._try_notarize
+    try_notarize = ConsensusCoordinator._try_notarize
 
-    def notarize_from_local_certificates(self: Engine) -> bool:
+    def notarize_from_local_certificates(self: ConsensusCoordinator) -> bool:
         view_state = self._views.get(self.view)
         if view_state is not None and view_state.proposal is not None and not view_state.justified:
             header = view_state.proposal.header
@@ -93,7 +93,7 @@ def ancestry_from_local_certificates_only(patch: Patch) -> None:
                     return False
         return try_notarize(self)
 
-    patch.setattr(Engine, "_try_notarize", notarize_from_local_certificates)
+    patch.setattr(ConsensusCoordinator, "_try_notarize", notarize_from_local_certificates)
     patch.setattr(Dissemination, "_request_certificates", lambda *_args: None)
     send_catch_up = Dissemination._send_catch_up
 
@@ -108,15 +108,15 @@ def ancestry_from_local_certificates_only(patch: Patch) -> None:
 
 def idle_with_unfinalized_tip(patch: Patch) -> None:
     """Stop the view timers although a notarized block is not final yet."""
-    update_timers = Engine._update_timers
+    update_timers = ConsensusCoordinator._update_timers
 
-    def update_timers_ignoring_tip(self: Engine) -> None:
+    def update_timers_ignoring_tip(self: ConsensusCoordinator) -> None:
         views = self._views
         views.open, saved = [], views.open
         update_timers(self)
         views.open = saved
 
-    patch.setattr(Engine, "_update_timers", update_timers_ignoring_tip)
+    patch.setattr(ConsensusCoordinator, "_update_timers", update_timers_ignoring_tip)
 
 
 def no_amplification(patch: Patch) -> None:

@@ -102,12 +102,12 @@ def test_cheater_cannot_feign_an_outage_with_its_block_times(
     cheater: int, shift_ms: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     table, opened_ms = open_window(4, damaged=(cheater,))
-    engine = table.replicas[cheater].engine
-    build = engine._build
+    coordinator = table.replicas[cheater].coordinator
+    build = coordinator._build
 
     def build_with_false_time(tip: Any, proof: Any, time_ms: int) -> Any:
         return build(tip, proof, max(time_ms + shift_ms, tip.time_ms + 1))
 
-    monkeypatch.setattr(engine, "_build", build_with_false_time)
+    monkeypatch.setattr(coordinator, "_build", build_with_false_time)
     table.run_until(lambda: bool(table.rolls))
     assert table.network.now_ms - opened_ms < PARAMS.betting_max_ms + 1_000

@@ -39,8 +39,8 @@ def assert_players_act_in_time(table: CrapsCluster, hosts: list[int]) -> None:
 
 
 def open_blocks(table: CrapsCluster) -> int:
-    engine = table.replicas[0].engine
-    return engine.tip.height - engine.final.height
+    coordinator = table.replicas[0].coordinator
+    return coordinator.tip.height - coordinator.final.height
 
 
 def withhold_finalize_votes(table: CrapsCluster, cheater: int) -> None:
@@ -107,21 +107,23 @@ def test_table_that_needs_the_finalize_votes_of_a_distant_validator_becomes_idle
     table.submit(0, SetVote(1))
     wait(table, 20_000)
     assert not table.replicas[0].pending
-    assert not any(replica.engine.is_active for replica in table.replicas[:3])
+    assert not any(replica.coordinator.is_active for replica in table.replicas[:3])
 
 
 def lose_proposals(table: CrapsCluster, views: int) -> None:
     """Lose all proposals for over `views` views, until a view that host 0 does not lead."""
     table.network.should_drop = lambda _sender, _receiver, data: data[0] in BLOCK_FRAMES
     table.submit(0, SetVote(1))
-    engine = table.replicas[0].engine
-    while engine.view - engine.final.view <= views or leader(table) == 0:
+    coordinator = table.replicas[0].coordinator
+    while coordinator.view - coordinator.final.view <= views or leader(table) == 0:
         wait(table, 500)
 
 
 def leader(table: CrapsCluster) -> int:
     replica = table.replicas[0]
-    return replica.final.membership.validator_slots[replica.validators.leader(replica.engine.view)]
+    return replica.final.membership.validator_slots[
+        replica.validators.leader(replica.coordinator.view)
+    ]
 
 
 def test_healed_table_does_not_wait_out_its_backoff_for_a_leader_that_is_gone() -> None:

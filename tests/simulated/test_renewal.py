@@ -28,8 +28,8 @@ def register_next_keys(table: CrapsCluster, host: int) -> None:
 
 
 def may_vote(table: CrapsCluster, host: int) -> bool:
-    engine = table.replicas[host].engine
-    return engine.sign_guard.may_vote(engine.view)
+    coordinator = table.replicas[host].coordinator
+    return coordinator.sign_guard.may_vote(coordinator.view)
 
 
 def test_table_of_four_gets_dice_although_two_validators_were_restored_before_any_bet() -> None:
@@ -64,11 +64,11 @@ def test_restored_validator_finishes_abstaining_and_deals_if_a_cheater_does_not(
     wait(table, 1_000)
     restart_from_copy(table, 3)
     wait(table, 1_000)
-    first_engine = table.replicas[3].engine
+    first_coordinator = table.replicas[3].coordinator
     while not table.replicas[0].final.game.needs_roll():
         table.play_turn(400, [0])
     wait(table, EPOCH_MS_MIN)
-    assert first_engine.sign_guard.may_vote(first_engine.view)
+    assert first_coordinator.sign_guard.may_vote(first_coordinator.view)
     assert table.replicas[0].final.beacon.can_close()
     table.play(2, limit_ms=15_000)
     assert table.replicas[0].final.membership.epoch == 1

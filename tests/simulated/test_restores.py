@@ -148,7 +148,7 @@ def test_restored_validator_checks_again_in_an_epoch_that_only_it_had_entered() 
     )
     table.submit(2, Sit(0))
     wait(table, 1_000)
-    assert replicas[2].engine._views.has_own_votes()
+    assert replicas[2].coordinator._views.has_own_votes()
     table.network.crash(2)
     table.network.should_drop = lambda a, b, data: (
         data[0] in blocks or (data[0] == FrameType.VOTE and hides_finality(a, 0, data))
@@ -156,15 +156,15 @@ def test_restored_validator_checks_again_in_an_epoch_that_only_it_had_entered() 
     restore(table, 2, backup)
     wait(table, 1_000)
     assert replicas[2].final.membership.epoch == 0
-    assert replicas[2].engine.sign_guard.floor
+    assert replicas[2].coordinator.sign_guard.floor
     table.network.should_drop = None
     while not replicas[2].final.membership.epoch:
         wait(table, 1)
-    assert not replicas[2].engine.sign_guard.may_vote(1)
+    assert not replicas[2].coordinator.sign_guard.may_vote(1)
     table.network.crash(2)
     table.network.boot(2)
     wait(table, 1_000)
-    assert replicas[2].engine.sign_guard.floor, "a restart must not skip the check"
+    assert replicas[2].coordinator.sign_guard.floor, "a restart must not skip the check"
 
 
 def test_two_restored_validators_of_four_stop_the_table_and_every_node_says_why() -> None:
@@ -196,7 +196,7 @@ def test_restored_validator_that_waits_for_a_peer_is_no_stall_while_nobody_needs
 def test_view_that_a_restored_validator_may_have_finalized_waits_for_the_absent_one() -> None:
     table = idle_table(5)
     while table.replicas[0].final.membership.validator_slots[
-        table.validators.leader(table.replicas[0].engine.view)
+        table.validators.leader(table.replicas[0].coordinator.view)
     ] in (1, 4):
         table.submit_and_wait(0, SetVote(1))
     for host in (1, 4):
@@ -300,8 +300,8 @@ def test_false_report_about_an_old_epoch_of_two_does_not_take_the_vote_at_a_tabl
     restore(table, 1, backup)
     for _ in range(40):
         table.play_turn(2_000)
-    engine = table.replicas[1].engine
-    assert engine.sign_guard.may_vote(engine.view)
+    coordinator = table.replicas[1].coordinator
+    assert coordinator.sign_guard.may_vote(coordinator.view)
 
 
 @pytest.mark.parametrize("n", [2, 3])

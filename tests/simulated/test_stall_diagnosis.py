@@ -122,7 +122,7 @@ def test_leader_that_becomes_unresponsive_after_voting_is_reported_missing() -> 
     table.change_vote(follower, 0)
     table.settle()
     advance_time(table, 2_000)
-    leader_index = table.replicas[0].engine.progress().current.leader
+    leader_index = table.replicas[0].coordinator.progress().current.leader
     leader = table.replicas[0].final.membership.validator_slots[leader_index]
     unresponsive, reached, unreached = (index for index in range(4) if index != leader)
     block_frames = (FrameType.DRAFT, FrameType.PROPOSAL, FrameType.VOTE)
@@ -130,14 +130,14 @@ def test_leader_that_becomes_unresponsive_after_voting_is_reported_missing() -> 
     def should_drop(sender: int, to: int, frame: bytes) -> bool:
         if sender != leader:
             return unresponsive in {sender, to}
-        has_voted = leader_index in table.replicas[to].engine.progress().current.notarize
+        has_voted = leader_index in table.replicas[to].coordinator.progress().current.notarize
         return has_voted or to not in {reached, follower} or frame[0] not in block_frames
 
     table.network.should_drop = should_drop
     for index in (leader, reached, unreached):
         table.submit(index, *table._next_operations(index) or [Ready(0)])
     advance_time(table, 6_000)
-    assert leader_index in table.replicas[follower].engine.progress().current.notarize
+    assert leader_index in table.replicas[follower].coordinator.progress().current.notarize
     for index in (reached, unreached, follower):
         diagnosis = diagnose(table, index)
         assert (diagnosis.cause, set(diagnosis.slots)) == (Cause.VOTES, {leader, unresponsive}), (
@@ -153,11 +153,15 @@ def test_node_reports_all_peers_missing_if_they_are_connected_but_unresponsive(
     """The last message received is the first vote for a block, or the one that notarizes it."""
     status = table.replicas[0].status()
     index = (status.validator_slots[status.progress.current.leader] + 2) % 4
-    engine = table.replicas[index].engine
-    view = engine.view
+    coordinator = table.replicas[index].coordinator
+    view = coordinator.view
 
     def has_enough_votes() -> bool:
-        return engine.view > view if is_notarized else len(engine.progress().current.notarize) > 1
+        return (
+            coordinator.view > view
+            if is_notarized
+            else len(coordinator.progress().current.notarize) > 1
+        )
 
     held: list[tuple[int, int, bytes]] = []
 
@@ -176,7 +180,7 @@ def test_node_reports_all_peers_missing_if_they_are_connected_but_unresponsive(
         table.network.should_drop = hold
         advance_time(table, 30)
     advance_time(table, 6_000)
-    assert bool(engine.progress().open) is is_notarized
+    assert bool(coordinator.progress().open) is is_notarized
     diagnosis = diagnose(table, index)
     assert (diagnosis.cause, set(diagnosis.slots)) == (Cause.VOTES, set(range(4)) - {index})
 

@@ -795,6 +795,6 @@ def test_restored_node_that_syncs_into_a_later_epoch_runs_the_recovery_check_the
     play_blocks(table, 2 * LAG_BLOCKS)
     table.run_until(lambda: table.replicas[0].final.membership.epoch == 1)
     table.network.boot(3)
-    table.replicas[3].engine.sign_guard.floor = 1_000
+    table.replicas[3].coordinator.sign_guard.floor = 1_000
     table.run_until(lambda: table.state_synced == [3])
     assert FloorLogged(epoch=1, view=0) in table.network.hosts[3].disk.records

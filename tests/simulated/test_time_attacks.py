@@ -68,11 +68,11 @@ def open_backdated_window(
     table = table_with_dice(params)
     replica = table.replicas[CHEATER]
     slots = replica.final.membership.validator_slots
-    while slots[replica.validators.leader(replica.engine.view)] != CHEATER:
+    while slots[replica.validators.leader(replica.coordinator.view)] != CHEATER:
         table.submit_and_wait(CHEATER, Ready(0))
         wait(table, 200)
     wait(table, age_ms)
-    replica.engine.timing.table_clock = lambda now: table.results[-1].time_ms  # type: ignore[method-assign]
+    replica.coordinator.timing.table_clock = lambda now: table.results[-1].time_ms  # type: ignore[method-assign]
     answers = len(table.answers[CHEATER])
     table.submit(CHEATER, PASS_BET, *(() if may_restart else (SetPaused(1), SetPaused(0))))
     while len(table.answers[CHEATER]) == answers:
@@ -159,15 +159,15 @@ def test_tick_of_the_game_clock_holds_up_no_bet_in_a_backdated_window(age_ms: in
     wait(table, 500)
     replica = table.replicas[CHEATER]
     slots = replica.final.membership.validator_slots
-    while slots[replica.validators.leader(replica.engine.view)] != CHEATER:
+    while slots[replica.validators.leader(replica.coordinator.view)] != CHEATER:
         table.submit_and_wait(CHEATER, Ready(0))
         wait(table, 500)
     wait(table, table.results[-1].time_ms + age_ms - table.network.clock(0).wall_ms)
-    replica.engine.timing.table_clock = lambda now: table.results[-1].time_ms  # type: ignore[method-assign]
+    replica.coordinator.timing.table_clock = lambda now: table.results[-1].time_ms  # type: ignore[method-assign]
     height = len(table.results)
     table.submit(CHEATER, Ready(0), SetPaused(0))
     table.run_until(lambda: len(table.results) > height)
-    del replica.engine.timing.table_clock
+    del replica.coordinator.timing.table_clock
     wait(table, 1_000)
     assert table.submit_and_wait(1, FIELD_BET) == DONE
 

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 import consensus.protocol.validators
 import netsim.checkers.invariants
-from consensus.simplex.engine import Engine
+from consensus.simplex.coordinator import ConsensusCoordinator
 from netsim.checkers.invariants import InvariantViolationError
 from tests.consensus.twins import run_scenario, sample, scenarios
 from tests.stress.__main__ import stress
@@ -24,7 +24,7 @@ def test_sampled_scenarios_with_two_nodes_sharing_one_key_violate_no_invariant()
     runs_with_evidence = 0
     for scenario in sample(4, 60, seed=1):
         table = run_scenario(scenario)
-        runs_with_evidence += any(table.nodes[index].engine.evidence for index in table.honest)
+        runs_with_evidence += any(table.nodes[index].coordinator.evidence for index in table.honest)
     assert runs_with_evidence  # the twins equivocated in at least one scenario
 
 
@@ -55,9 +55,9 @@ def test_duplicated_key_scenarios_detect_quorum_of_only_half_the_validators(
 def test_duplicated_key_scenarios_detect_finalize_vote_in_nullified_view(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    try_finalize = Engine._try_finalize
+    try_finalize = ConsensusCoordinator._try_finalize
 
-    def finalize_ignoring_nullify(self: Engine) -> bool:
+    def finalize_ignoring_nullify(self: ConsensusCoordinator) -> bool:
         saved = [(view_state, view_state.nullify) for view_state in self._views.open]
         for view_state, _ in saved:
             view_state.nullify = None
@@ -66,7 +66,7 @@ def test_duplicated_key_scenarios_detect_finalize_vote_in_nullified_view(
             view_state.nullify = nullify
         return has_voted
 
-    monkeypatch.setattr(Engine, "_try_finalize", finalize_ignoring_nullify)
+    monkeypatch.setattr(ConsensusCoordinator, "_try_finalize", finalize_ignoring_nullify)
     with pytest.raises(InvariantViolationError, match=r"I2|G2"):
         run_sample(60)
 

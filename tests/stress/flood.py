@@ -251,7 +251,7 @@ class FloodRun:
         """
         height, block_hash = self._read_tip()
         final = SimpleNamespace(hash=block_hash, view=height)
-        node = SimpleNamespace(engine=SimpleNamespace(view=height + 1, final=final))
+        node = SimpleNamespace(coordinator=SimpleNamespace(view=height + 1, final=final))
         seat = AdversaryContext(
             index=ATTACKER,
             key=self._keys.consensus,

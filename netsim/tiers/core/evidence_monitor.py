@@ -49,13 +49,13 @@ class EvidenceMonitor:
         replica = self._cluster.replicas[host]
         if host in self._faulty or not replica.is_validator:
             return
-        beacon, engine = replica.final.beacon, replica.engine
+        beacon, coordinator = replica.final.beacon, replica.coordinator
         window = ReceiveWindow(
             host=host,
             boot=self._cluster.network.hosts[host].boots,
             epoch=replica.final.membership.epoch,
-            view=engine.view,
-            final_view=engine.final.view,
+            view=coordinator.view,
+            final_view=coordinator.final.view,
             next_batches=[beacon.next_batch(dealer) for dealer in range(replica.validators.n)],
             next_roll=beacon.next_roll,
             pending=[roll.roll for roll in beacon.pending],

@@ -73,7 +73,7 @@ class Guest:
         assert self.player is not None, "only a member has actions"
         replica, now = self._cluster.replicas[self.host], self._cluster.network.clock(self.host)
         free_ms = replica.final.game.accounts[self.player].free_ms
-        return max(free_ms - replica.engine.timing.table_clock(now), 0)
+        return max(free_ms - replica.coordinator.timing.table_clock(now), 0)
 
     def has_all_results(self) -> bool:
         """Return True if the host knows that all actions are final or the guest was removed."""

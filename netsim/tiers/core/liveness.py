@@ -177,7 +177,7 @@ class LivenessMonitor:
             self._bound = bound
         if not replicas:
             return
-        newest = max(replicas.values(), key=lambda each: (each.final.height, each.engine.view))
+        newest = max(replicas.values(), key=lambda each: (each.final.height, each.coordinator.view))
         if self._actions_at_heal is not None:
             self._check_quorum(newest.final.membership.validator_slots)
         elif self._scenario.liveness.hold.ms:
@@ -238,7 +238,7 @@ class LivenessMonitor:
         dropped.
         """
         invariants, now_ms = self._cluster.invariants, self._network.now_ms
-        membership, view = newest.final.membership, newest.engine.view
+        membership, view = newest.final.membership, newest.coordinator.view
         n = len(membership.validator_slots)
         is_harmful = any(
             view - invariants.last_led_view(membership.epoch, host) > n + 2

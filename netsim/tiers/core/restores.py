@@ -45,8 +45,8 @@ class RestoreLosses:
         return [host for host in self._present if not self.bars(host) or self._may_skip_view(host)]
 
     def _may_skip_view(self, host: int) -> bool:
-        engine = self._cluster.replicas[host].engine
-        return engine.sign_guard.may_vote(engine.view, VoteKind.NULLIFY)
+        coordinator = self._cluster.replicas[host].coordinator
+        return coordinator.sign_guard.may_vote(coordinator.view, VoteKind.NULLIFY)
 
     def bars(self, host: int) -> bool:
         """Return True if `host` is a validator that was restored from a backup and cannot vote.
@@ -65,13 +65,13 @@ class RestoreLosses:
         if not replica.is_validator:
             return True
         f = (n - 1) // 3
-        if replica.engine.sign_guard.disabled_reason:
+        if replica.coordinator.sign_guard.disabled_reason:
             # With f = 0 the recovery check trusts every report, so a false one can cause this.
             return not f and any(h in self._cluster.invariants.byzantine for h in self._validators)
         if not abstains(replica):
             return False
         others = [peer for peer in self._present if peer != host]
-        witnesses = sum(self._is_witness(peer, replica.engine.view, f) for peer in others)
+        witnesses = sum(self._is_witness(peer, replica.coordinator.view, f) for peer in others)
         return witnesses < (2 * f + 1 if f else max(n - 1, 1))
 
     def _is_witness(self, host: int, view: int, f: int) -> bool:
@@ -82,13 +82,15 @@ class RestoreLosses:
         rule out that it voted to finalize `view`. For that it needs enough peers to report how far
         they have voted. `f` is the number of Byzantine validators that the table tolerates.
         """
-        engine = self._cluster.replicas[host].engine
+        coordinator = self._cluster.replicas[host].coordinator
         if self._is_behind(host):
             return True
         if not f:
-            return engine.sign_guard.last_unrecorded_view <= view
-        has_notarized = engine.view == view and engine.me in engine.progress().current.notarize
-        return engine.sign_guard.last_unrecorded_view < view and not has_notarized
+            return coordinator.sign_guard.last_unrecorded_view <= view
+        has_notarized = (
+            coordinator.view == view and coordinator.me in coordinator.progress().current.notarize
+        )
+        return coordinator.sign_guard.last_unrecorded_view < view and not has_notarized
 
     @property
     def is_roll_lost(self) -> bool:
@@ -134,5 +136,5 @@ def abstains(replica: Replica) -> bool:
     The node must not vote in any view up to its signing floor. It abstains while that floor is
     unknown, or is at or above its current view.
     """
-    floor = replica.engine.sign_guard.floor
-    return floor is None or floor >= replica.engine.view
+    floor = replica.coordinator.sign_guard.floor
+    return floor is None or floor >= replica.coordinator.view

@@ -310,11 +310,11 @@ class CoreTierRun(TableRun):
         if not self.network.is_up(slot):
             return f"{slot}: down"
         replica = self.cluster.replicas[slot]
-        final, engine = replica.final, replica.engine
-        notarized = engine.tip.height - final.height
+        final, coordinator = replica.final, replica.coordinator
+        notarized = coordinator.tip.height - final.height
         return (
-            f"{slot}: height {final.height} epoch {final.membership.epoch} view {engine.view}"
-            f"{' active' if engine.is_active else ''}"
+            f"{slot}: height {final.height} epoch {final.membership.epoch} view {coordinator.view}"
+            f"{' active' if coordinator.is_active else ''}"
             f"{f' {len(replica.pending)} pending' if replica.pending else ''}"
             f"{f' {notarized} not final' if notarized else ''}"
             f"{f' rolls {sorted(final.closed)} unsettled' if final.closed else ''}"
@@ -331,7 +331,7 @@ class CoreTierRun(TableRun):
         replicas = [running[slot] for slot in running if slot not in self._injector.stay_down]
         have_same_state = all(replica.final.root == replicas[0].final.root for replica in replicas)
         return have_same_state and not any(
-            replica.engine.is_active
+            replica.coordinator.is_active
             or replica.final.closed
             or (replica.pending and not replica.final.membership.has_ended)
             for replica in replicas
@@ -340,7 +340,7 @@ class CoreTierRun(TableRun):
     def _check_final_state(self) -> None:
         running = self.cluster.running_honest()
         for slot, replica in running.items():
-            self.cluster.invariants.check_evidence(slot, replica.engine.evidence)
+            self.cluster.invariants.check_evidence(slot, replica.coordinator.evidence)
         if len(self.faulty) <= self.scenario.f:
             reference = next(slot for slot in running if slot not in self._injector.stay_down)
             since = self._height_at_heal if self.log.injections else 0
@@ -395,10 +395,10 @@ class CoreTierRun(TableRun):
         certificates = [decode_as(data, Certificate) for data in stored]
         offenders = set[int]()
         for slot in cluster.honest:
-            engine, now = cluster.replicas[slot].engine, network.clock(slot)
+            coordinator, now = cluster.replicas[slot].coordinator, network.clock(slot)
             for certificate in certificates:
-                engine.receive(ValidatorIndex(slot), FrameType.CERTIFICATE, certificate, now)
-            offenders.update(cluster.invariants.check_evidence(slot, engine.evidence))
+                coordinator.receive(ValidatorIndex(slot), FrameType.CERTIFICATE, certificate, now)
+            offenders.update(cluster.invariants.check_evidence(slot, coordinator.evidence))
         self.trace.count("offenders_identified", len(offenders))
         if len(offenders) <= self.scenario.f:
             raise InvariantViolationError(

@@ -69,10 +69,10 @@ class NotarizedBlocks:
 
     def observe(self, replica: Replica) -> None:
         """Note the blocks from a replica's final block to its newest notarized one."""
-        engine, state_of = replica.engine, replica._epoch.execution.state_of  # noqa: SLF001
-        self.states.setdefault(engine.final.hash, replica.final)
-        block = engine.tip.hash
-        while block not in self.states and (encoded := engine.bytes_of(block)):
+        coordinator, state_of = replica.coordinator, replica._epoch.execution.state_of  # noqa: SLF001
+        self.states.setdefault(coordinator.final.hash, replica.final)
+        block = coordinator.tip.hash
+        while block not in self.states and (encoded := coordinator.bytes_of(block)):
             self.states[block], self._encoded[block] = state_of(block), encoded[:2]
             block = BlockHash(Digest(decode_as(encoded[0], Header).parent_hash))
 

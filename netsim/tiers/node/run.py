@@ -684,7 +684,9 @@ class NodeTierRun(TableRun):
     def _describe_node(self, node: Computer) -> str:
         if (runtime := node.runtime) is not None:
             replica, number = runtime.replica, self.tables.of(runtime).number
-            place = f"at table {number}, block {replica.final.height}, view {replica.engine.view}"
+            place = (
+                f"at table {number}, block {replica.final.height}, view {replica.coordinator.view}"
+            )
         elif (screen := node.screen) is not None:
             place = f"shows {screen.stage} {screen.error or screen.progress}".strip()
         else:

@@ -503,7 +503,9 @@ class NodeObserver:
                 self._host, replica.final, has_snapshot=replica.snapshot_height > 0
             )
             invariants.enter_epoch(replica)
-            invariants.check_restart(self._slot, replica.engine.final.height, replica.final.root)
+            invariants.check_restart(
+                self._slot, replica.coordinator.final.height, replica.final.root
+            )
             invariants.set_reported_height(self._slot, replica.final.height)
 
     def _check_start(self) -> None:
@@ -664,7 +666,7 @@ class NodeObserver:
                 if isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
                     self._trace.count("view_changes")
                 elif isinstance(record, BlockLogged):
-                    final_height = self._runtime.replica.engine.final.height
+                    final_height = self._runtime.replica.coordinator.final.height
                     if record.height > max(final_height + 1, table.pipelined_height):
                         table.pipelined_height = record.height
                         self._tables.log.count("pipelines")

@@ -1,4 +1,4 @@
-"""Harness that runs one consensus engine while the test acts as all other validators."""
+"""Harness that runs one consensus coordinator while the test acts as all other validators."""
 
 from collections.abc import Sequence
 
@@ -33,7 +33,7 @@ from consensus.protocol.messages import (
 )
 from consensus.protocol.validators import ValidatorIndex, Validators, bitmap
 from consensus.simplex.chain import Tip, genesis
-from consensus.simplex.engine import Engine
+from consensus.simplex.coordinator import ConsensusCoordinator
 from netsim.cluster.counter_chain import root_of
 from tests.consensus.counter_app import Counter
 
@@ -41,7 +41,7 @@ CHAIN_ID = digest("test", b"engine")
 NOTARIZE, NULLIFY, FINALIZE = VoteKind.NOTARIZE, VoteKind.NULLIFY, VoteKind.FINALIZE
 WALL_MS = 1_700_000_000_000
 DELTA_MS = 50
-"""The engine's delay estimate Δ before it has measured any round trip."""
+"""The coordinator's delay estimate Δ before it has measured any round trip."""
 
 
 class BuiltBlock:
@@ -91,39 +91,39 @@ class ValidatorKeys:
         )
 
 
-class EngineHarness(ValidatorKeys):
-    """One consensus engine with a virtual clock, a fake disk and all validators' keys.
+class CoordinatorHarness(ValidatorKeys):
+    """One consensus coordinator with a virtual clock, a fake disk and all validators' keys.
 
-    The `receive_*` methods deliver messages to the engine, which is validator `me`. `advance` runs
-    the engine. The `sent_*` methods and `peer_faults` report the effects of the most recent
-    `advance`.
+    The `receive_*` methods deliver messages to the coordinator, which is validator `me`. `advance`
+    runs the coordinator. The `sent_*` methods and `peer_faults` report the effects of the most
+    recent `advance`.
     """
 
     def __init__(self, n: int = 4, leads_view: int | None = None) -> None:
-        """Start an engine that leads view `leads_view`, or by default none of views 1 to 3."""
+        """Start a coordinator that leads view `leads_view`, or by default none of views 1 to 3."""
         super().__init__(n)
         self.me = self.validators.leader(4 if leads_view is None else leads_view)
         self.now_ms = 1_000
         self.disk: list[LogRecord] = []
-        self.start_engine()
+        self.start_coordinator()
 
-    def start_engine(
+    def start_coordinator(
         self,
         base: Tip | None = None,
         records: Sequence[LogRecord] | None = None,
         *,
         skip_startup_check: bool = True,
     ) -> None:
-        """Start a new engine from stored records, as after a restart.
+        """Start a new coordinator from stored records, as after a restart.
 
         Args:
             base: The final block to start from. The default is the genesis block.
             records: The journal records to recover from. The default is the fake disk.
-            skip_startup_check: Let the engine vote without waiting for STATUS responses from its
-                peers (PROTOCOL 9.2).
+            skip_startup_check: Let the coordinator vote without waiting for STATUS responses from
+                its peers (PROTOCOL 9.2).
         """
         self.app = Counter((base or genesis(CHAIN_ID)).hash)
-        self.engine = Engine(
+        self.coordinator = ConsensusCoordinator(
             chain_id=CHAIN_ID,
             epoch=0,
             validators=self.validators,
@@ -134,17 +134,17 @@ class EngineHarness(ValidatorKeys):
             base=base,
             recovered=Recovered.of(self.disk if records is None else records),
         )
-        self.engine.start(self.now)
+        self.coordinator.start(self.now)
         self.startup_request_ms = self.now.wall_ms
         # Real STATUS responses would also change the delay estimate and the table clock.
         if skip_startup_check:
-            self.engine.sign_guard.is_waiting_for_peers = False
+            self.coordinator.sign_guard.is_waiting_for_peers = False
         self.effects = self.advance()
 
     def receive_status_response(
         self, sender: ValidatorIndex, view: int, notarize_view: int | None = None
     ) -> None:
-        """Deliver a peer's response to the engine's startup STATUS request, reporting `view`.
+        """Deliver a peer's response to the coordinator's startup STATUS request, reporting `view`.
 
         By default, the peer has not voted to notarize in that view.
         """
@@ -161,11 +161,11 @@ class EngineHarness(ValidatorKeys):
         return [ValidatorIndex(i) for i in range(self.validators.n) if i != self.me]
 
     def advance(self, ms: int = 0) -> list[Effect]:
-        """Run the engine for `ms` of virtual time and return its effects."""
+        """Run the coordinator for `ms` of virtual time and return its effects."""
         end_ms, effects = self.now_ms + ms, []
         while True:
-            effects += self.engine.advance(self.now)
-            deadline_ms = self.engine.deadline_ms
+            effects += self.coordinator.advance(self.now)
+            deadline_ms = self.coordinator.deadline_ms
             if deadline_ms is None or deadline_ms > end_ms:
                 break
             self.now_ms = max(deadline_ms, self.now_ms)
@@ -177,8 +177,8 @@ class EngineHarness(ValidatorKeys):
         return effects
 
     def receive(self, sender: int, frame_type: FrameType, message: object) -> None:
-        """Deliver a decoded message to the engine."""
-        self.engine.receive(ValidatorIndex(sender), frame_type, message, self.now)  # type: ignore[arg-type]
+        """Deliver a decoded message to the coordinator."""
+        self.coordinator.receive(ValidatorIndex(sender), frame_type, message, self.now)  # type: ignore[arg-type]
 
     def receive_vote(
         self,
@@ -195,7 +195,7 @@ class EngineHarness(ValidatorKeys):
     def make_certificate(
         self, kind: VoteKind, view: int, block_digest: bytes = NO_DIGEST
     ) -> Certificate:
-        """Return a valid certificate, without the engine's own vote if that is possible."""
+        """Return a valid certificate, without the coordinator's own vote if that is possible."""
         return self.sign_certificate(
             (*self.others, self.me)[: self.validators.q], kind, view, block_digest
         )
@@ -286,7 +286,7 @@ class EngineHarness(ValidatorKeys):
         ]
 
     def sent_votes(self) -> list[tuple[int, int]]:
-        """Return (kind, view) for each vote that the engine sent, alone or in a proposal."""
+        """Return (kind, view) for each vote that the coordinator sent, alone or in a proposal."""
         votes = []
         for effect in self.effects:
             if not isinstance(effect, Send):
@@ -305,9 +305,9 @@ class EngineHarness(ValidatorKeys):
         return [(decode_as(p.header, Header), decode_as(p.body, Body)) for p in proposals]
 
     def peer_faults(self) -> list[tuple[int, str]]:
-        """Return (peer, error message) for each peer fault that the engine reported."""
+        """Return (peer, error message) for each peer fault that the coordinator reported."""
         return [(e.peer, e.fault) for e in self.effects if isinstance(e, PeerFault)]
 
     def add_action(self, action: bytes = b"x") -> None:
-        """Add a pending action, which makes the engine active."""
+        """Add a pending action, which makes the coordinator active."""
         self.app.add(action)

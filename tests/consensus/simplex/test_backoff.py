@@ -18,31 +18,31 @@ from tests.consensus.simplex.harness import (
     NOTARIZE,
     NULLIFY,
     BuiltBlock,
-    EngineHarness,
+    CoordinatorHarness,
 )
 
 FIRST_TIMEOUT_MS = 3 * DELTA_MS
 
 
-def nullify_views(harness: EngineHarness, views: range) -> None:
+def nullify_views(harness: CoordinatorHarness, views: range) -> None:
     for view in views:
         harness.receive_certificate(harness.make_certificate(NULLIFY, view))
     harness.advance()
 
 
-def proposal_timeout_ms(harness: EngineHarness) -> int:
-    """Return how long the engine still waits for a proposal, once every peer has been heard."""
+def proposal_timeout_ms(harness: CoordinatorHarness) -> int:
+    """Return how long the coordinator still waits for a proposal, once all peers are heard."""
     for peer in harness.others:
         harness.receive(peer, FrameType.STATUS, Status(0, 0, 10**6, 0, 10**6, bytes(32), 1, 0))
     harness.add_action(b"never in a block")
     harness.advance()
-    deadline_ms = harness.engine.timers()["proposal timeout"]
+    deadline_ms = harness.coordinator.timers()["proposal timeout"]
     assert deadline_ms is not None
     return deadline_ms - harness.now_ms
 
 
 def test_backoff_lasts_until_blocks_of_f_plus_1_leaders_are_final() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     block = None
     for view in (1, 5, 9):  # All have the same leader, and three views fail between them.
         block = harness.make_block(view, block, (bytes((view,)),))
@@ -53,10 +53,10 @@ def test_backoff_lasts_until_blocks_of_f_plus_1_leaders_are_final() -> None:
 
 
 def test_leader_without_a_link_is_awaited_without_backoff() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     nullify_views(harness, range(1, 21))
     assert proposal_timeout_ms(harness) == 60_000
-    harness.engine.peer_down(harness.validators.leader(21))
+    harness.coordinator.peer_down(harness.validators.leader(21))
     assert proposal_timeout_ms(harness) == FIRST_TIMEOUT_MS
 
 
@@ -64,26 +64,26 @@ def test_leader_without_a_link_is_awaited_without_backoff() -> None:
 def test_new_link_ends_the_backoff_only_if_it_restores_a_quorum(
     lost_links: int, timeout_ms: int
 ) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     nullify_views(harness, range(1, 21))
     for peer in harness.others[:lost_links]:
-        harness.engine.peer_down(peer)
+        harness.coordinator.peer_down(peer)
     for peer in harness.others[:lost_links]:
-        harness.engine.peer_up(peer, harness.now)
+        harness.coordinator.peer_up(peer, harness.now)
     assert proposal_timeout_ms(harness) == timeout_ms
 
 
 def test_votes_are_retransmitted_within_one_message_delay_after_a_quorum_is_regained() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.add_action()
     for peer in harness.others:
-        harness.engine.peer_down(peer)
+        harness.coordinator.peer_down(peer)
     harness.advance(10_000)
-    retry_ms = harness.engine.timers()["vote retransmission"]
+    retry_ms = harness.coordinator.timers()["vote retransmission"]
     assert retry_ms is not None
     harness.advance(retry_ms - harness.now_ms)
     for peer in harness.others[:2]:
-        harness.engine.peer_up(peer, harness.now)
+        harness.coordinator.peer_up(peer, harness.now)
     harness.advance(DELTA_MS)
     assert harness.sent_votes() == [(NULLIFY, 1)]
 
@@ -91,9 +91,9 @@ def test_votes_are_retransmitted_within_one_message_delay_after_a_quorum_is_rega
 # The delay estimate.
 
 
-def propose_and_wait(ms: int) -> tuple[EngineHarness, bytes]:
-    """Return an engine that proposed a block `ms` ago, and the hash of that block."""
-    harness = EngineHarness(n=7, leads_view=1)
+def propose_and_wait(ms: int) -> tuple[CoordinatorHarness, bytes]:
+    """Return a coordinator that proposed a block `ms` ago, and the hash of that block."""
+    harness = CoordinatorHarness(n=7, leads_view=1)
     harness.add_action()
     harness.advance(ms)
     (block,) = (record for record in harness.disk if isinstance(record, BlockLogged))
@@ -105,7 +105,7 @@ def test_retransmitted_vote_is_no_sample_of_the_delay() -> None:
     for _ in range(2):
         harness.receive_vote(harness.others[0], NOTARIZE, 1, block)
         harness.advance(5_000)
-    assert harness.engine.timing.round_trips_ms()[harness.others[0]] == 100
+    assert harness.coordinator.timing.round_trips_ms()[harness.others[0]] == 100
 
 
 def test_outage_before_a_new_link_is_no_sample_of_the_delay() -> None:
@@ -113,27 +113,27 @@ def test_outage_before_a_new_link_is_no_sample_of_the_delay() -> None:
     early, late = harness.others[:2]
     harness.receive_vote(early, NOTARIZE, 1, block)
     for peer in (early, late):
-        harness.engine.peer_up(peer, harness.now)
+        harness.coordinator.peer_up(peer, harness.now)
     harness.receive_vote(late, NOTARIZE, 1, block)
-    assert harness.engine.timing.round_trips_ms() == (None,) * 7
+    assert harness.coordinator.timing.round_trips_ms() == (None,) * 7
 
 
 def test_estimate_covers_a_distant_validator_once_a_near_one_has_no_link() -> None:
-    harness = EngineHarness()
-    engine, estimates = harness.engine, []
+    harness = CoordinatorHarness()
+    coordinator, estimates = harness.coordinator, []
     for peer, round_trip_ms in zip(harness.others, (40, 60, 600), strict=True):
-        engine.timing.sample(peer, round_trip_ms)
+        coordinator.timing.sample(peer, round_trip_ms)
     for peer in harness.others:
-        estimates.append(engine.delta_ms)
-        engine.peer_down(peer)
-    assert [*estimates, engine.delta_ms] == [30, 300, 300, DELTA_MS]
+        estimates.append(coordinator.delta_ms)
+        coordinator.peer_down(peer)
+    assert [*estimates, coordinator.delta_ms] == [30, 300, 300, DELTA_MS]
 
 
 @pytest.mark.parametrize(("before_ms", "after_ms"), [(8_000, 40), (1_000, 760)])
 def test_quick_round_trip_replaces_only_a_much_longer_estimate(
     before_ms: int, after_ms: int
 ) -> None:
-    timing, peer = EngineHarness().engine.timing, ValidatorIndex(0)
+    timing, peer = CoordinatorHarness().coordinator.timing, ValidatorIndex(0)
     timing.sample(peer, before_ms)
     timing.sample(peer, 40)
     assert timing.round_trips_ms()[peer] == after_ms
@@ -147,7 +147,7 @@ def test_pause_starts_beyond_16_open_blocks_or_256_open_views_and_is_at_most_a_m
     assert [pause_ms(blocks, 257) for blocks in (0, 17, 10**6)] == [1_000, 1_000, 60_000]
 
 
-def notarize_chain(harness: EngineHarness, count: int) -> list[BuiltBlock]:
+def notarize_chain(harness: CoordinatorHarness, count: int) -> list[BuiltBlock]:
     blocks = harness.make_chain(count)
     for block in blocks:
         harness.receive_proposal(block)
@@ -165,7 +165,7 @@ def test_vote_on_a_long_open_chain_waits_for_the_pause_or_for_a_finalization(
     monkeypatch: pytest.MonkeyPatch, *, is_finalized: bool
 ) -> None:
     monkeypatch.setattr(backoff, "OPEN_BLOCKS_UNPAUSED_MAX", 1)
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     tip = notarize_chain(harness, 2)[-1]
     harness.receive_proposal(harness.make_block(3, tip))
     harness.advance(149)
@@ -180,19 +180,19 @@ def test_one_validator_of_three_cannot_nullify_views_at_network_speed(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(backoff, "OPEN_VIEWS_UNPAUSED_MAX", 4)
-    harness = EngineHarness(n=3)
+    harness = CoordinatorHarness(n=3)
     for _ in range(100):
         for signer in harness.others:
-            harness.receive_vote(signer, NULLIFY, harness.engine.view)
+            harness.receive_vote(signer, NULLIFY, harness.coordinator.view)
         harness.advance(30)
-    assert harness.engine.view == 4 + 3
+    assert harness.coordinator.view == 4 + 3
 
 
 def test_late_notarization_of_an_executed_block_that_memory_dropped_gets_a_finalize_vote(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     monkeypatch.setattr(chain, "OPEN_BLOCKS_MAX", 1)
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first, second = harness.make_chain(2)
     harness.receive_proposal(first)
     harness.advance()
@@ -207,7 +207,7 @@ def test_late_notarization_of_an_executed_block_that_memory_dropped_gets_a_final
 LONG_VIEW = 3 * SKIPS_MAX + 1
 
 
-def answer_certificate_requests(harness: EngineHarness) -> list[int]:
+def answer_certificate_requests(harness: CoordinatorHarness) -> list[int]:
     """Answer each GET_CERT with a nullification at once. Return the size of each batch."""
     batches = []
     while requests := harness.sent_frames(FrameType.GET_CERT):
@@ -220,7 +220,7 @@ def answer_certificate_requests(harness: EngineHarness) -> list[int]:
 
 
 def test_leader_requests_nullifications_in_batches_and_proposes_with_the_newest_ones() -> None:
-    harness = EngineHarness(leads_view=LONG_VIEW)
+    harness = CoordinatorHarness(leads_view=LONG_VIEW)
     harness.add_action()
     nullify_views(harness, range(LONG_VIEW - 1, LONG_VIEW))
     assert answer_certificate_requests(harness) == [1, 32, 32, 30]
@@ -233,7 +233,7 @@ def test_leader_requests_nullifications_in_batches_and_proposes_with_the_newest_
 
 
 def test_validator_votes_only_once_it_holds_the_nullifications_that_the_block_omits() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     block = harness.make_block(LONG_VIEW)
     harness.receive_proposal(block.with_body(skips=block.body.skips[-SKIPS_MAX:]))
     harness.advance()
@@ -245,7 +245,7 @@ def test_validator_votes_only_once_it_holds_the_nullifications_that_the_block_om
 
 def test_notarization_does_not_replace_a_nullification_that_the_block_omits() -> None:
     """The notarized block may be final on other nodes, so no block may skip it."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     notarize_chain(harness, 1)
     nullify_views(harness, range(2, LONG_VIEW))
     block = harness.make_block(LONG_VIEW, actions=(b"other",))
@@ -257,7 +257,7 @@ def test_notarization_does_not_replace_a_nullification_that_the_block_omits() ->
 
 
 def test_certificate_request_moves_to_another_peer_after_a_timeout() -> None:
-    harness = EngineHarness(leads_view=4)
+    harness = CoordinatorHarness(leads_view=4)
     harness.add_action()
     nullify_views(harness, range(3, 4))
     ((first_peer, request),) = harness.sent_frames(FrameType.GET_CERT)
@@ -268,16 +268,16 @@ def test_certificate_request_moves_to_another_peer_after_a_timeout() -> None:
 
 def test_replayed_proposal_that_skipped_a_block_without_own_finalization_is_no_fault() -> None:
     """A node that starts from a snapshot does not know the later block that made it final."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     snapshot = harness.make_block(1)
-    harness.start_engine(Tip(1, 1, snapshot.hash, snapshot.header.time_ms))
+    harness.start_coordinator(Tip(1, 1, snapshot.hash, snapshot.header.time_ms))
     harness.receive_proposal(harness.make_block(2), sender=harness.validators.leader(3))
     harness.advance()
     assert (harness.sent_votes(), harness.peer_faults()) == ([], [])
 
 
 def test_lagging_peer_is_sent_the_newest_notarization_although_later_views_failed() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     (tip,) = notarize_chain(harness, 1)
     nullify_views(harness, range(2, 3))
     harness.advance(3 * DELTA_MS)

@@ -24,18 +24,24 @@ from consensus.simplex.chain import (
 )
 from consensus.simplex.peers import Peers
 from tests.consensus.counter_app import Counter
-from tests.consensus.simplex.harness import CHAIN_ID, FINALIZE, NOTARIZE, BuiltBlock, EngineHarness
+from tests.consensus.simplex.harness import (
+    CHAIN_ID,
+    FINALIZE,
+    NOTARIZE,
+    BuiltBlock,
+    CoordinatorHarness,
+)
 
 DELTA_MS = 50
 
 
 def make_blocks(count: int, size: int = 1) -> list[BuiltBlock]:
-    return EngineHarness().make_chain(count, size)
+    return CoordinatorHarness().make_chain(count, size)
 
 
 def make_finalizations(blocks: list[BuiltBlock]) -> dict[bytes, Certificate]:
     """Return a finalization for each block, by block hash."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     return {
         built.hash: harness.make_certificate(FINALIZE, built.header.view, built.hash)
         for built in blocks
@@ -286,7 +292,7 @@ def test_long_chain_of_notarized_blocks_is_fetched_completely() -> None:
 
 
 def test_fetch_of_notarized_fork_is_abandoned_until_a_block_is_finalized() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     blocks = harness.make_chain(3)
     fork = harness.make_block(5, blocks[0], (b"fork",))
     sync = FetchHarness(blocks, have=3)
@@ -418,7 +424,9 @@ def test_chain_keeps_a_bounded_number_of_blocks_in_memory() -> None:
         chain.bytes_of(built.hash)
     assert loaded == [built.hash for built in blocks[:30]]
     chain = make_final_chain()
-    rivals = [EngineHarness().make_block(view, None, (bytes((view,)),)) for view in range(1, 90)]
+    rivals = [
+        CoordinatorHarness().make_block(view, None, (bytes((view,)),)) for view in range(1, 90)
+    ]
     for built in rivals:
         chain.add(parse_block(built.header_bytes, built.body_bytes))
     cached = [built for built in rivals if chain.get(built.hash) is not None]
@@ -439,7 +447,7 @@ def test_final_blocks_beyond_the_byte_limit_of_the_cache_are_served_from_the_sto
 
 def test_chain_drops_states_of_forks_when_a_block_is_finalized() -> None:
     chain = make_final_chain()
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first, rival = harness.make_block(1), harness.make_block(2, None, (b"rival",))
     child = harness.make_block(3, rival, (b"y",))
     for built in (first, rival, child):
@@ -455,12 +463,12 @@ def test_chain_drops_states_of_forks_when_a_block_is_finalized() -> None:
 
 
 def test_leader_does_not_propose_until_it_has_the_parent_block() -> None:
-    harness = EngineHarness(leads_view=2)
+    harness = CoordinatorHarness(leads_view=2)
     harness.add_action()
     first = harness.make_block(1)
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, first.hash))
     harness.advance()
-    assert harness.engine.view == 2
+    assert harness.coordinator.view == 2
     assert harness.sent_proposals() == []
     harness.receive_block(first, sender=harness.validators.leader(1))
     harness.advance()
@@ -471,16 +479,16 @@ def test_leader_does_not_propose_until_it_has_the_parent_block() -> None:
 def test_proposal_that_arrives_after_its_certificate_supplies_the_missing_block(
     kind: VoteKind,
 ) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_certificate(harness.make_certificate(kind, 1, first.hash))
     harness.advance()
-    assert harness.engine.view == 2
+    assert harness.coordinator.view == 2
     assert harness.sent_frames(FrameType.GET_BLOCKS)
     harness.receive_proposal(first)
     harness.advance()
-    assert harness.engine.tip.hash == first.hash
-    assert (harness.engine.final.hash == first.hash) is (kind is FINALIZE)
+    assert harness.coordinator.tip.hash == first.hash
+    assert (harness.coordinator.final.hash == first.hash) is (kind is FINALIZE)
 
 
 def test_peer_that_is_ahead_must_be_another_validator_with_a_link() -> None:

@@ -1,4 +1,4 @@
-"""Tests that the engine reports invalid messages without raising an exception (PROTOCOL 7)."""
+"""Tests that the coordinator reports invalid messages without raising an exception (PROTOCOL 7)."""
 
 from consensus.crypto.signing import Envelope, parse_envelope
 from consensus.protocol.messages import (
@@ -12,11 +12,11 @@ from consensus.protocol.messages import (
     Status,
     vote_payload,
 )
-from tests.consensus.simplex.harness import NOTARIZE, NULLIFY, EngineHarness
+from tests.consensus.simplex.harness import NOTARIZE, NULLIFY, CoordinatorHarness
 
 
 def test_message_of_a_non_consensus_type_is_reported_without_raising() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive(harness.others[0], FrameType.GET_REVEAL, GetCert(0, 1))
     harness.receive(
         harness.others[0],
@@ -28,7 +28,7 @@ def test_message_of_a_non_consensus_type_is_reported_without_raising() -> None:
 
 
 def test_malformed_messages_of_every_type_cause_only_peer_faults() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     sender = harness.others[0]
     kid = harness.validators.kids[sender]
     harness.receive(sender, FrameType.VOTE, Envelope(kid, b"\x80", bytes(64)))

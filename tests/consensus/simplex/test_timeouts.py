@@ -32,20 +32,20 @@ from tests.consensus.simplex.harness import (
     NULLIFY,
     WALL_MS,
     BuiltBlock,
-    EngineHarness,
+    CoordinatorHarness,
 )
 
 # R6 and view timeouts.
 
 
 def test_view_times_out_after_3_message_delays_without_proposal_or_5_without_quorum() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.add_action()
     harness.advance(3 * DELTA_MS - 1)
     assert harness.sent_votes() == []
     harness.advance(1)
     assert harness.sent_votes() == [(NULLIFY, 1)]
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_proposal(harness.make_block(1))
     harness.advance(5 * DELTA_MS - 1)
     assert (NULLIFY, 1) not in harness.sent_votes()
@@ -57,12 +57,12 @@ def test_view_times_out_after_3_message_delays_without_proposal_or_5_without_quo
 def test_leader_gets_time_to_send_system_items_only_on_one_of_more_than_f_slow_links(
     slow_views: tuple[int, ...], extra_ms: int
 ) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     for view in slow_views:
-        harness.engine.timing.set_slow(harness.validators.leader(view), is_slow=True)
-    harness.engine.timing.expected_bytes = 1_000
+        harness.coordinator.timing.set_slow(harness.validators.leader(view), is_slow=True)
+    harness.coordinator.timing.expected_bytes = 1_000
     harness.add_action()
-    harness.advance(3 * harness.engine.timing.delta_ms + extra_ms - 1)
+    harness.advance(3 * harness.coordinator.timing.delta_ms + extra_ms - 1)
     assert harness.sent_votes() == []
     harness.advance(1)
     assert harness.sent_votes() == [(NULLIFY, 1)]
@@ -72,8 +72,8 @@ def test_leader_gets_time_to_send_system_items_only_on_one_of_more_than_f_slow_l
 def test_missing_block_is_requested_at_once_unless_its_leader_is_on_a_slow_link(
     *, is_slow: bool
 ) -> None:
-    harness = EngineHarness()
-    harness.engine.timing.set_slow(harness.validators.leader(1), is_slow=is_slow)
+    harness = CoordinatorHarness()
+    harness.coordinator.timing.set_slow(harness.validators.leader(1), is_slow=is_slow)
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, harness.make_block(1).hash))
     if is_slow:
         harness.advance(DELTA_MS - 1)
@@ -87,10 +87,10 @@ def test_block_of_a_slow_leader_is_first_requested_from_a_peer_that_has_voted_to
     holder_position: int,
 ) -> None:
     """A peer without the block does not respond, and on slow links the timeout is many seconds."""
-    harness = EngineHarness(n=7)
+    harness = CoordinatorHarness(n=7)
     leader, block = harness.validators.leader(1), harness.make_block(1)
     holder = [peer for peer in harness.others if peer != leader][holder_position]
-    harness.engine.timing.set_slow(leader, is_slow=True)
+    harness.coordinator.timing.set_slow(leader, is_slow=True)
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, block.hash))
     for signer in (leader, holder):
         harness.receive_vote(signer, FINALIZE, 1, block.hash)
@@ -103,7 +103,7 @@ def test_block_of_a_slow_leader_is_first_requested_from_a_peer_that_has_voted_to
 
 
 def test_view_timeout_grows_by_half_after_each_failed_view() -> None:
-    harness = EngineHarness(n=7)
+    harness = CoordinatorHarness(n=7)
     harness.add_action(b"z")
     for view, base in ((1, 150), (2, 225), (3, 337)):
         assert harness.validators.leader(view) != harness.me
@@ -117,7 +117,7 @@ def test_view_timeout_grows_by_half_after_each_failed_view() -> None:
 
 @pytest.mark.parametrize("n", [4, 7])
 def test_validator_nullifies_after_f_plus_1_nullify_votes_but_not_after_f(n: int) -> None:
-    harness = EngineHarness(n)
+    harness = CoordinatorHarness(n)
     leader = harness.validators.leader(1)
     non_leaders = [i for i in harness.others if i != leader]
     f = (n - 1) // 3
@@ -131,14 +131,14 @@ def test_validator_nullifies_after_f_plus_1_nullify_votes_but_not_after_f(n: int
 
 
 def test_validator_nullifies_immediately_after_the_leaders_nullify_vote() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_vote(harness.validators.leader(1), NULLIFY, 1)
     harness.advance()
     assert harness.sent_votes() == [(NULLIFY, 1)]
 
 
 def test_leader_that_missed_its_turn_is_skipped_until_it_sends_a_message() -> None:
-    def nullify_first_view(harness: EngineHarness) -> int:
+    def nullify_first_view(harness: CoordinatorHarness) -> int:
         """Deliver nullify votes for view 1 from all peers but its leader, and return the leader."""
         leader = harness.validators.leader(1)
         for signer in harness.others:
@@ -148,7 +148,7 @@ def test_leader_that_missed_its_turn_is_skipped_until_it_sends_a_message() -> No
         assert harness.sent_votes() == [(NULLIFY, 1)]
         return leader
 
-    harness = EngineHarness(n=4)
+    harness = CoordinatorHarness(n=4)
     leader = nullify_first_view(harness)
     for view in range(2, 5):
         harness.receive_certificate(
@@ -161,7 +161,7 @@ def test_leader_that_missed_its_turn_is_skipped_until_it_sends_a_message() -> No
     harness.advance()
     assert harness.sent_votes() == [(NULLIFY, 5)]
 
-    harness = EngineHarness(n=4)
+    harness = CoordinatorHarness(n=4)
     assert nullify_first_view(harness) == leader
     harness.receive(leader, FrameType.STATUS, Status(0, 0, 2, 0, 0, bytes(32), 1, 0))
     for view in range(2, 5):
@@ -173,16 +173,16 @@ def test_leader_that_missed_its_turn_is_skipped_until_it_sends_a_message() -> No
     harness.add_action()
     harness.advance()
     assert harness.sent_votes() == []
-    assert not harness.engine.sign_guard.disabled_reason
+    assert not harness.coordinator.sign_guard.disabled_reason
 
 
 # Idling, retransmission and certificate forwarding.
 
 
 def test_idle_node_only_sends_one_status_request_per_minute() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.advance(10_000)
-    assert harness.engine.deadline_ms == 1_000 + 60_000
+    assert harness.coordinator.deadline_ms == 1_000 + 60_000
     harness.advance(600_000)
     request_certificates = {parse_frame(e.frame)[0] for e in harness.effects if isinstance(e, Send)}
     assert request_certificates == {FrameType.STATUS}
@@ -190,7 +190,7 @@ def test_idle_node_only_sends_one_status_request_per_minute() -> None:
 
 
 def test_votes_are_retransmitted_unchanged_at_growing_intervals() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_proposal(harness.make_block(1))
     harness.advance()
     ((_, first),) = harness.sent_frames(FrameType.VOTE)
@@ -208,12 +208,12 @@ def test_votes_are_retransmitted_unchanged_at_growing_intervals() -> None:
 
 
 def test_node_stops_retransmitting_in_a_view_that_nobody_else_needs_and_resumes_for_work() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_proposal(harness.make_block(1))
     harness.advance()
     times = []
-    while harness.engine.is_active:
-        deadline_ms = harness.engine.deadline_ms
+    while harness.coordinator.is_active:
+        deadline_ms = harness.coordinator.deadline_ms
         assert deadline_ms is not None
         assert deadline_ms < 60_000
         harness.advance(deadline_ms - harness.now_ms)
@@ -231,13 +231,13 @@ def test_node_stops_retransmitting_in_a_view_that_nobody_else_needs_and_resumes_
 
 @pytest.mark.parametrize("is_idle", [True, False])
 def test_lagging_peer_is_sent_certificates_at_most_once_per_message_delay(is_idle: bool) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.finalize_block(first, ms=1_000)
     if not is_idle:
         harness.add_action(b"y")
         harness.advance()
-    assert harness.engine.is_active is not is_idle
+    assert harness.coordinator.is_active is not is_idle
     lagging_status = Status(1, 0, 1, 0, 0, bytes(32), 1, 0)
     for _ in range(3):
         harness.receive(harness.others[1], FrameType.STATUS, lagging_status)
@@ -250,12 +250,12 @@ def test_lagging_peer_is_sent_certificates_at_most_once_per_message_delay(is_idl
 
 
 def test_certificate_rate_limit_is_reset_when_peer_restarts_or_reconnects() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     second = harness.make_block(2, first, (b"y",))
     for block in (first, second):
         harness.finalize_block(block, ms=1_000)
-    assert harness.engine.final.height == 2
+    assert harness.coordinator.final.height == 2
     peer = harness.others[1]
 
     def certificates_sent(final_view: int) -> int:
@@ -271,16 +271,16 @@ def test_certificate_rate_limit_is_reset_when_peer_restarts_or_reconnects() -> N
         "a lower final view indicates a restart, which resets the limit"
     )
     assert certificates_sent(0) == 0
-    harness.engine.peer_up(peer, harness.now)
+    harness.coordinator.peer_up(peer, harness.now)
     assert certificates_sent(0) == 1
 
 
 def test_idle_node_retransmits_its_votes_to_a_peer_that_is_stuck_in_the_same_view() -> None:
-    harness = EngineHarness(n=7)
+    harness = CoordinatorHarness(n=7)
     for signer in harness.others[:3]:
         harness.receive_vote(signer, NULLIFY, 1)
     harness.advance(60_000)
-    assert not harness.engine.is_active
+    assert not harness.coordinator.is_active
     harness.receive(harness.others[1], FrameType.STATUS, Status(1, 0, 1, 0, 0, bytes(32), 1, 0))
     harness.advance()
     assert harness.sent_votes() == [(NULLIFY, 1)]
@@ -288,7 +288,7 @@ def test_idle_node_retransmits_its_votes_to_a_peer_that_is_stuck_in_the_same_vie
 
 
 def test_certificates_are_forwarded_only_to_peers_that_may_lack_them() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.advance()
@@ -303,7 +303,7 @@ def test_certificates_are_forwarded_only_to_peers_that_may_lack_them() -> None:
 
 
 def test_forwarding_timers_are_canceled_once_all_peers_have_latest_certificates() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.advance()
@@ -311,9 +311,9 @@ def test_forwarding_timers_are_canceled_once_all_peers_have_latest_certificates(
         for signer in harness.others:
             harness.receive_vote(signer, kind, 1, first.hash)
         harness.advance()
-    assert harness.engine.final.view == 1
+    assert harness.coordinator.final.view == 1
     harness.advance(DELTA_MS // 2 + 1)
-    assert harness.engine.deadline_ms == 1_000 + 60_000  # only the periodic STATUS request
+    assert harness.coordinator.deadline_ms == 1_000 + 60_000  # only the periodic STATUS request
     # A peer that later reports an older view is sent the certificates immediately.
     harness.receive_status_response(harness.others[0], 1)
     harness.advance()
@@ -323,7 +323,7 @@ def test_forwarding_timers_are_canceled_once_all_peers_have_latest_certificates(
 
 
 def test_get_cert_response_contains_finalization_or_else_all_certificates_of_the_view() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.receive_certificate(harness.make_certificate(NULLIFY, 1))
@@ -349,14 +349,14 @@ def test_get_cert_response_contains_finalization_or_else_all_certificates_of_the
 
 def test_reconnected_peer_is_sent_certificates_that_it_had_before() -> None:
     for reconnected in (False, True):
-        harness = EngineHarness()
+        harness = CoordinatorHarness()
         harness.receive_certificate(harness.make_certificate(NULLIFY, 1))
         harness.advance(100)
         peer = harness.others[0]
         harness.receive_vote(peer, NULLIFY, 2)  # shows that the peer had entered view 2
         harness.add_action()
         if reconnected:
-            harness.engine.peer_up(peer, harness.now)
+            harness.coordinator.peer_up(peer, harness.now)
         harness.advance(4 * DELTA_MS)
         assert (
             peer in {recipient for recipient, _ in harness.sent_frames(FrameType.CERTIFICATE)}
@@ -364,7 +364,7 @@ def test_reconnected_peer_is_sent_certificates_that_it_had_before() -> None:
 
 
 def test_proposal_is_retransmitted_only_to_peers_that_have_not_voted_for_it() -> None:
-    harness = EngineHarness(n=7, leads_view=1)
+    harness = CoordinatorHarness(n=7, leads_view=1)
     harness.add_action()
     harness.advance()
     ((header, _),) = harness.sent_proposals()
@@ -378,7 +378,7 @@ def test_proposal_is_retransmitted_only_to_peers_that_have_not_voted_for_it() ->
 
 
 def test_at_most_sixteen_finalize_votes_are_retransmitted() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     parent = None
     for view in range(1, 21):
         parent = harness.make_block(view, parent, (bytes((view,)),))
@@ -395,7 +395,7 @@ def test_at_most_sixteen_finalize_votes_are_retransmitted() -> None:
 
 def test_view_timeout_grows_when_blocks_are_notarized_only_after_the_timeout() -> None:
     """A view that the node voted to nullify counts as failed, even if it is notarized later."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.add_action(b"never in a block")
     parent = None
     for view, wait_ms in ((1, 150), (2, 225), (3, 337)):
@@ -414,7 +414,7 @@ def test_view_timeout_grows_when_blocks_are_notarized_only_after_the_timeout() -
 
 
 def receive_clock_samples(
-    harness: EngineHarness, offset_ms: int, senders: Sequence[int], round_trip_ms: int = 0
+    harness: CoordinatorHarness, offset_ms: int, senders: Sequence[int], round_trip_ms: int = 0
 ) -> None:
     """Deliver responses to the startup STATUS request from peers with skewed clocks."""
     request_ms = WALL_MS + harness.now_ms
@@ -428,14 +428,16 @@ def receive_clock_samples(
 
 
 def test_node_with_wrong_clock_proposes_and_validates_by_the_peer_corrected_clock() -> None:
-    harness = EngineHarness(leads_view=1)
+    harness = CoordinatorHarness(leads_view=1)
     receive_clock_samples(harness, -3_600_000, senders=harness.others)
-    assert harness.engine.timing.table_clock(harness.now) == WALL_MS + harness.now_ms - 3_600_000
+    assert (
+        harness.coordinator.timing.table_clock(harness.now) == WALL_MS + harness.now_ms - 3_600_000
+    )
     harness.add_action()
     harness.advance()
     ((header, _),) = harness.sent_proposals()
     assert header.time_ms == WALL_MS + harness.now_ms - 3_600_000
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     receive_clock_samples(harness, 3_600_000, senders=harness.others)
     harness.receive_proposal(harness.make_block(1, time_ms=WALL_MS + harness.now_ms + 3_600_000))
     harness.advance()
@@ -443,13 +445,13 @@ def test_node_with_wrong_clock_proposes_and_validates_by_the_peer_corrected_cloc
 
 
 def test_slow_status_responses_increase_the_delay_estimate() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     receive_clock_samples(harness, 0, senders=harness.others, round_trip_ms=600)
-    assert harness.engine.delta_ms == 300
+    assert harness.coordinator.delta_ms == 300
 
 
 def test_leader_estimates_delay_from_notarize_votes_for_its_own_proposal() -> None:
-    harness = EngineHarness(leads_view=1)
+    harness = CoordinatorHarness(leads_view=1)
     harness.add_action()
     harness.advance()
     ((header, _),) = harness.sent_proposals()
@@ -457,19 +459,19 @@ def test_leader_estimates_delay_from_notarize_votes_for_its_own_proposal() -> No
     for signer in harness.others[:2]:
         harness.receive_vote(signer, NOTARIZE, 1, block_hash(encode(header)))
     harness.advance()
-    assert harness.engine.delta_ms == 120
+    assert harness.coordinator.delta_ms == 120
 
 
 # Restart.
 
 
 def test_restarted_leader_retransmits_its_stored_proposal_and_signs_no_other() -> None:
-    harness = EngineHarness(leads_view=1)
+    harness = CoordinatorHarness(leads_view=1)
     harness.add_action()
     harness.advance()
     proposal = harness.sent_frames(FrameType.PROPOSAL)
-    harness.start_engine()
-    assert harness.engine.view == 1
+    harness.start_coordinator()
+    assert harness.coordinator.view == 1
     assert {data for _, data in harness.sent_frames(FrameType.PROPOSAL)} == {proposal[0][1]}
     harness.add_action(b"y")
     harness.advance()
@@ -479,11 +481,11 @@ def test_restarted_leader_retransmits_its_stored_proposal_and_signs_no_other() -
 
 
 def test_own_stored_votes_count_toward_a_quorum_after_restart() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.advance()
-    harness.start_engine()
+    harness.start_coordinator()
     leader = harness.validators.leader(1)
     other = next(i for i in harness.others if i != leader)
     for signer in (leader, other):
@@ -494,7 +496,7 @@ def test_own_stored_votes_count_toward_a_quorum_after_restart() -> None:
 
 @pytest.mark.parametrize("kind", [NULLIFY, FINALIZE])
 def test_restarted_node_casts_no_vote_that_conflicts_with_a_stored_vote(kind: VoteKind) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     if kind is NULLIFY:
         harness.receive_vote(harness.validators.leader(1), NULLIFY, 1)
@@ -504,7 +506,7 @@ def test_restarted_node_casts_no_vote_that_conflicts_with_a_stored_vote(kind: Vo
     if kind is FINALIZE:
         harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, first.hash))
         harness.advance()
-    harness.start_engine()
+    harness.start_coordinator()
     harness.receive_proposal(harness.make_block(1, actions=(b"rival",)))
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, first.hash))
     for signer in harness.others:
@@ -521,7 +523,7 @@ def test_restarted_node_casts_no_vote_that_conflicts_with_a_stored_vote(kind: Vo
 
 
 def test_certificates_are_stored_with_next_vote_and_restore_the_view_after_restart() -> None:
-    harness = EngineHarness(n=7)
+    harness = CoordinatorHarness(n=7)
     for view in (1, 2):
         harness.receive_certificate(harness.make_certificate(NULLIFY, view))
     effects = harness.advance()
@@ -529,14 +531,14 @@ def test_certificates_are_stored_with_next_vote_and_restore_the_view_after_resta
     harness.add_action()
     harness.advance(1_000)
     assert [r.view for r in harness.disk if isinstance(r, CertificateLogged)] == [1, 2]
-    harness.start_engine()
-    assert harness.engine.view == 3
+    harness.start_coordinator()
+    assert harness.coordinator.view == 3
 
 
 def test_leader_started_from_snapshot_requests_its_finalization_before_proposing() -> None:
-    harness = EngineHarness(leads_view=2)
+    harness = CoordinatorHarness(leads_view=2)
     base = Tip(5, 1, harness.make_block(1, actions=()).hash, WALL_MS)
-    harness.start_engine(base, records=())
+    harness.start_coordinator(base, records=())
     harness.add_action()
     harness.advance()
     ((_, data),) = harness.sent_frames(FrameType.GET_CERT)
@@ -549,7 +551,7 @@ def test_leader_started_from_snapshot_requests_its_finalization_before_proposing
 
 
 def test_journal_records_of_another_epoch_are_ignored_at_startup() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     later = BuiltBlock(replace(first.header, epoch=1, view=2), first.body)
     harness.disk = [
@@ -559,8 +561,8 @@ def test_journal_records_of_another_epoch_are_ignored_at_startup() -> None:
             hash=later.hash, height=1, view=2, header=later.header_bytes, body=later.body_bytes
         ),
     ]
-    harness.start_engine()
-    assert (harness.engine.view, harness.sent_votes()) == (1, [])
+    harness.start_coordinator()
+    assert (harness.coordinator.view, harness.sent_votes()) == (1, [])
     harness.receive(harness.others[0], FrameType.GET_BLOCKS, GetBlocks(later.hash, 1, 0))
     harness.advance()
     assert harness.sent_frames(FrameType.BLOCKS) == []
@@ -570,13 +572,13 @@ def test_journal_records_of_another_epoch_are_ignored_at_startup() -> None:
 def test_single_vote_from_a_non_leader_does_not_start_an_idle_nodes_view_timers(
     kind: VoteKind, block_digest: bytes
 ) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_vote(
         next(i for i in harness.others if i != harness.validators.leader(1)), kind, 1, block_digest
     )
-    harness.engine._views.dirty = True  # force re-evaluation, as any later message could
+    harness.coordinator._views.dirty = True  # force re-evaluation, as any later message could
     harness.advance(DELTA_MS)
-    assert not harness.engine.is_active
+    assert not harness.coordinator.is_active
     assert harness.sent_votes() == []
 
 
@@ -589,7 +591,7 @@ def test_only_next_leader_stops_waiting_when_latest_block_can_no_longer_be_final
     The next leader then proposes an empty block at once. Other validators still wait 8Δ before they
     start their view timers.
     """
-    harness = EngineHarness(leads_view=leads_view)
+    harness = CoordinatorHarness(leads_view=leads_view)
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.advance()
@@ -606,7 +608,7 @@ def test_only_next_leader_stops_waiting_when_latest_block_can_no_longer_be_final
 
 
 def test_leader_that_lacks_the_latest_notarized_block_does_not_nullify_its_view_early() -> None:
-    harness = EngineHarness(leads_view=2)
+    harness = CoordinatorHarness(leads_view=2)
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, harness.make_block(1).hash))
     for other in harness.others[:2]:
         harness.receive_vote(other, NULLIFY, 1)

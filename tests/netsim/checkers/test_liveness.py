@@ -165,7 +165,7 @@ def test_connected_validator_that_counts_as_absent_violates_the_vote_rule(patche
 
 def test_node_that_stops_voting_violates_the_vote_rule() -> None:
     run = start("5s")
-    run.cluster.replicas[2].engine.sign_guard.disabled_reason = "a peer said so"
+    run.cluster.replicas[2].coordinator.sign_guard.disabled_reason = "a peer said so"
     assert finish(run) == "vote: the honest host 2 stopped voting: a peer said so"
 
 

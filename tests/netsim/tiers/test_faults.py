@@ -217,7 +217,7 @@ def test_fault_starts_when_betting_closes_on_the_node_that_has_the_role(role: st
     while not any(result.closed for result in plain.cluster.results):
         plain.advance(plain.network.now_ms + 1)
     replica = max(plain.cluster.replicas, key=lambda each: each.final.height)
-    view, now_ms = replica.engine.view, plain.network.now_ms
+    view, now_ms = replica.coordinator.view, plain.network.now_ms
     node = {
         "leader": plain.cluster.invariants.leader_at(0, view),
         "next-leader": plain.cluster.invariants.leader_at(0, view + 1),

@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType
-from consensus.simplex.engine import Engine
+from consensus.simplex.coordinator import ConsensusCoordinator
 from consensus.simplex.views import ViewState
 from node.analysis.bet_delays import DelayTracker, Phase, delay_lines
 from node.analysis.merge import merge, merged_events
@@ -113,13 +113,19 @@ def test_log_diff_reports_agreement_for_nodes_with_identical_decisions(
 def test_log_diff_finds_the_first_decision_of_a_node_with_a_changed_rule(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, log: LogCommand
 ) -> None:
-    timeout_ms = Engine._timeout_ms
+    timeout_ms = ConsensusCoordinator._timeout_ms
 
-    def premature_timeout(engine: Engine, view_state: ViewState | None) -> int | None:
-        return 0 if engine.me == 2 and engine.view == 7 else timeout_ms(engine, view_state)
+    def premature_timeout(
+        coordinator: ConsensusCoordinator, view_state: ViewState | None
+    ) -> int | None:
+        return (
+            0
+            if coordinator.me == 2 and coordinator.view == 7
+            else timeout_ms(coordinator, view_state)
+        )
 
     with monkeypatch.context() as patch:
-        patch.setattr(Engine, "_timeout_ms", premature_timeout)
+        patch.setattr(ConsensusCoordinator, "_timeout_ms", premature_timeout)
         record_scenario(HEALTHY_SCENARIO, tmp_path)
     code, output = log("diff", tmp_path / "node-0", tmp_path / "node-2")
     assert code == 1

@@ -75,7 +75,7 @@ def test_leader_waits_only_briefly_for_a_busy_player_who_stops_betting(
     play(table, 20, [8] * 4)
     started_ms = table.network.now_ms
     play(table, 20, [8, 8, 8, 0])
-    wait_ms = 1_000 * table.replicas[0].engine.delta_ms
+    wait_ms = 1_000 * table.replicas[0].coordinator.delta_ms
     assert wait_ms < table.network.now_ms - started_ms < baseline_ms + 2 * wait_ms
 
 

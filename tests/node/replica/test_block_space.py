@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import Domain, Signer, sign_envelope
 from consensus.encoding import digest, encode
 from consensus.protocol.messages import BlockHash, Body, Header
-from consensus.simplex.engine import genesis
+from consensus.simplex.coordinator import genesis
 from netsim.cluster.fake_signatures import FakeSignatureScheme
 from node.game.operations import CreateSession, Finish, Ready, Tick
 from node.game.params import GameParams

@@ -21,7 +21,7 @@ def idle_cluster(players: int) -> tuple[CrapsCluster, int]:
         table.submit_and_wait(player, CreateSession(CRAPS))
     table.settle()
     table.network.run(table.network.now_ms + 1_000)
-    return table, table.invariants.leader_at(0, table.replicas[0].engine.view)
+    return table, table.invariants.leader_at(0, table.replicas[0].coordinator.view)
 
 
 @pytest.mark.parametrize(

@@ -12,9 +12,9 @@ from consensus.protocol.messages import BlockFlag
 from node.game.receipts import DONE, BlockResult
 from node.replica.epoch_change import EpochChange, Tail, build_epoch_change, verify_epoch_change
 from node.replica.state import receipts_root
-from tests.consensus.simplex.harness import CHAIN_ID, FINALIZE, EngineHarness
+from tests.consensus.simplex.harness import CHAIN_ID, FINALIZE, CoordinatorHarness
 
-HARNESS = EngineHarness()
+HARNESS = CoordinatorHarness()
 KEYS = tuple(key.public_key for key in HARNESS.keys)
 LEADER = HARNESS.validators.leader
 

@@ -19,7 +19,7 @@ from consensus.protocol.messages import (
     body_hash,
     vote_payload,
 )
-from consensus.simplex.engine import genesis
+from consensus.simplex.coordinator import genesis
 from node.game.operations import (
     CreateSession,
     PlaceBet,

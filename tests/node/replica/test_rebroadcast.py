@@ -76,7 +76,7 @@ def test_action_that_was_lost_many_times_is_resent_within_the_longest_interval(
     network.run(network.now_ms + 30_000)
     assert len(follower.pending) == 1
     network.should_drop = None
-    network.run(network.now_ms + 2 * RESEND_DELTAS * follower.engine.delta_ms + 100)
+    network.run(network.now_ms + 2 * RESEND_DELTAS * follower.coordinator.delta_ms + 100)
     assert not follower.pending
 
 

@@ -102,8 +102,8 @@ def test_local_validation_still_considers_queued_operations_after_a_new_block() 
     table = seated_cluster(GameParams(buy_in=1_000), players=4)
     table.submit(0, *[PlaceBet(0, CrapsBet.FIELD, 0, 100)] * 5)
     table.submit(0, *[PlaceBet(0, CrapsBet.FIELD, 0, 100)] * 5)
-    tip = table.replicas[0].engine.tip
-    while table.replicas[0].engine.tip == tip:
+    tip = table.replicas[0].coordinator.tip
+    while table.replicas[0].coordinator.tip == tip:
         table.network.run(table.network.now_ms + 1)
     table.answers[0].clear()
     table.submit(0, BET)
@@ -157,7 +157,7 @@ def partition_after_action(operation: PlaceBet) -> tuple[CrapsCluster, int]:
     """
     table = seated_cluster(players=4)
     replica, network = table.replicas[0], table.network
-    while replica.final.height < 12 or replica.validators.leader(replica.engine.view) == 0:
+    while replica.final.height < 12 or replica.validators.leader(replica.coordinator.view) == 0:
         # Advance until node 0 is not the leader, which would store the action with its block.
         table.submit(0, BET)
         table.settle()
@@ -269,7 +269,7 @@ def test_accepted_bet_stays_in_its_block_if_all_nodes_crash_before_they_store_fi
         table.network.boot(host)
         assert table.replicas[host].final.height == height - 1
     table.run_until(lambda: table.replicas[0].final.height >= height)
-    assert table.invariants.hash_at(height) == table.replicas[0].engine.final.hash
+    assert table.invariants.hash_at(height) == table.replicas[0].coordinator.final.hash
     assert table.replicas[0].final.root == root
 
 
@@ -278,10 +278,10 @@ def test_invalid_message_is_reported_as_a_peer_fault_even_if_it_has_no_other_eff
     table.settle()
     replica, now, block = table.replicas[0], table.network.clock(0), bytes(range(32))
     assert now.mono_ms < (replica.deadline_ms or 0)
-    vote = vote_payload(VoteKind.NOTARIZE, 0, replica.engine.view, block)
+    vote = vote_payload(VoteKind.NOTARIZE, 0, replica.coordinator.view, block)
     non_validator_vote = build_envelope(KeyId(b"stranger"), vote, bytes(64))
     signatures = (b"\x07", (bytes(64),) * 3)
-    forged = Certificate(VoteKind.NOTARIZE, 0, replica.engine.view, block, *signatures)
+    forged = Certificate(VoteKind.NOTARIZE, 0, replica.coordinator.view, block, *signatures)
     for data, fault in (
         (frame(FrameType.VOTE, non_validator_vote), "vote signer is not a validator"),
         (frame(FrameType.CERTIFICATE, forged), "invalid certificate"),
@@ -299,7 +299,11 @@ def test_game_timer_fires_at_once_when_a_clock_correction_makes_it_expire() -> N
     replica, now = table.replicas[0], table.network.clock(0)
     for peer in (1, 2, 3):  # This sends a status request, whose response includes the peer's clock.
         replica.peer_up(PeerId(peer), now)
-    tip, epoch, view = replica.engine.final, replica.final.membership.epoch, replica.engine.view
+    tip, epoch, view = (
+        replica.coordinator.final,
+        replica.final.membership.epoch,
+        replica.coordinator.view,
+    )
     later_ms = now.wall_ms + 3_600_000
     status = Status(0, epoch, view, tip.height, tip.view, tip.hash, later_ms, now.wall_ms)
     effects_by_peer = [

@@ -17,7 +17,7 @@ def test_slow_link_affects_only_its_own_replica_and_stays_slow_in_the_next_epoch
 
     def note_expected_bytes(_sender: int, _to: int, _frame: bytes) -> bool:
         for host, sizes in expected_bytes.items():
-            sizes.add(table.replicas[host].engine.timing.expected_bytes)
+            sizes.add(table.replicas[host].coordinator.timing.expected_bytes)
         return False
 
     network.should_drop = note_expected_bytes
@@ -26,4 +26,7 @@ def test_slow_link_affects_only_its_own_replica_and_stays_slow_in_the_next_epoch
     table.change_vote(3, 0)
     table.play(3, limit_ms=300_000)
     assert replica.final.membership.epoch == 1
-    assert [table.replicas[host].engine.timing.slow_mask.bit_count() for host in (0, 1)] == [1, 0]
+    assert [table.replicas[host].coordinator.timing.slow_mask.bit_count() for host in (0, 1)] == [
+        1,
+        0,
+    ]

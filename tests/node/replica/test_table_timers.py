@@ -77,4 +77,4 @@ def test_lone_node_schedules_a_consensus_deadline_as_soon_as_it_admits_a_member(
     [replica] = table.replicas
     replica.submit([Submission(100, table.admission_of(1))], table.network.clock(0))
     assert len(replica.final.membership.members) == 2
-    assert replica.engine.deadline_ms is not None
+    assert replica.coordinator.deadline_ms is not None

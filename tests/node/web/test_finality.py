@@ -69,7 +69,7 @@ def finalize_seal_by_tail(table: CrapsCluster, tails: int) -> None:
         vote = read_vote(data)
         if vote is None or vote.kind != VoteKind.FINALIZE or vote.epoch:
             return False
-        block = table.replicas[sender].engine.bytes_of(vote.digest)
+        block = table.replicas[sender].coordinator.bytes_of(vote.digest)
         assert block is not None
         if flag := decode_as(block[0], Header).flags:
             flags[vote.digest] = flag

@@ -2,14 +2,14 @@
 
 Input methods only record their input. `advance` then applies the protocol rules and returns the
 resulting effects, so a batch of messages costs one disk commit. The effects start with a single
-`Persist`, followed by the messages that depend on it. The engine reads no clock, draws no random
-numbers and performs no I/O. No remote input can make it raise an exception.
+`Persist`, followed by the messages that depend on it. The coordinator reads no clock, draws no
+random numbers and performs no I/O. No remote input can make it raise an exception.
 
 `advance` applies rules R1 to R8 until none fires. A rule depends only on the recorded state, so the
 arrival order of messages does not matter. Each firing casts a vote, builds a block, enters a view
 or finalizes a block. Each of these can happen only once, so the loop terminates.
 
-Each epoch has its own engine, which treats the last block of the previous epoch as view 0.
+Each epoch has its own coordinator, which treats the last block of the previous epoch as view 0.
 """
 
 from consensus.crypto.signing import Envelope, Signer, Verify, build_envelope
@@ -57,12 +57,12 @@ from consensus.simplex.chain import Application, Block, BuiltBlock, Chain, LoadB
 from consensus.simplex.dissemination import RETRY_DELTAS, Dissemination
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, DoubleSignGuard, SigningFloor
 from consensus.simplex.peers import Peer
-from consensus.simplex.progress import EngineProgress, engine_progress
+from consensus.simplex.progress import ConsensusProgress, consensus_progress
 from consensus.simplex.recovery import resume
 from consensus.simplex.views import OwnVote, Views, ViewState
 from consensus.simplex.votes import FINALIZE, NOTARIZE, NULLIFY, QuorumCertificate, VoteVerifier
 
-__all__ = ["Application", "BuiltBlock", "Engine", "Tip", "genesis"]
+__all__ = ["Application", "BuiltBlock", "ConsensusCoordinator", "Tip", "genesis"]
 
 PROPOSAL_TIMEOUT_DELTAS, NOTARIZATION_TIMEOUT_DELTAS = 3, 5
 """Timeouts for a proposal and for a notarization, in multiples of the delay estimate Δ̂.
@@ -88,7 +88,7 @@ current.
 """
 
 
-class Engine:
+class ConsensusCoordinator:
     """Applies the Simplex rules R0 to R9 for one validator or follower in one epoch.
 
     Call the input methods, then `advance`, and perform the returned effects in order. Call
@@ -111,7 +111,7 @@ class Engine:
         peer_count: int = 0,
         signing_floor: SigningFloor = NO_SIGNING_FLOOR,
     ) -> None:
-        """Create the engine and restore its state from the journal.
+        """Create the coordinator and restore its state from the journal.
 
         Args:
             chain_id: The id of the table.
@@ -172,11 +172,11 @@ class Engine:
         self.sealed: QuorumCertificate | None = None
         """The certificate that finalized this epoch's last block, or None until then.
 
-        Once it is set, the engine only answers requests.
+        Once it is set, the coordinator only answers requests.
         """
         self.halted = resume(self._chain, self._views, recovered, epoch=epoch, me=me)
         self.is_over = bool(self.halted)
-        """True if the engine has stopped, because its state diverged or its epoch has ended."""
+        """True if the coordinator has stopped, because its state diverged or its epoch ended."""
         self._views.journal_start_view = self._chain.final.view
         self._views.new_certificates.clear()
         self._views.unresponsive_leaders.clear()
@@ -185,7 +185,7 @@ class Engine:
     # Inputs. Call `advance` after them.
 
     def start(self, now: Now) -> None:
-        """Start or resume the engine, and send this node's `Status` to all peers."""
+        """Start or resume the coordinator, and send this node's `Status` to all peers."""
         self._now = now
         self._entered_ms = now.mono_ms
         self._raise_clock_floor()
@@ -250,7 +250,7 @@ class Engine:
                 self._views.dirty = True
             case _:
                 self._report(
-                    sender, f"unexpected frame type {frame_type.name} for the consensus engine"
+                    sender, f"unexpected frame type {frame_type.name} for the consensus coordinator"
                 )
 
     def advance(self, now: Now, *, new_input: bool = True) -> list[Effect]:
@@ -331,7 +331,7 @@ class Engine:
 
     @property
     def evidence(self) -> tuple[bytes, ...]:
-        """Encoded evidence of each equivocation that this engine has detected."""
+        """Encoded evidence of each equivocation that this coordinator has detected."""
         return self._views.evidence
 
     @property
@@ -370,9 +370,9 @@ class Engine:
         )
         return {name: self._rules_ms, "early proposal": self._early_ms, **sends}
 
-    def progress(self) -> EngineProgress:
+    def progress(self) -> ConsensusProgress:
         """Return a read-only snapshot of views and votes, for diagnosing a stall."""
-        return engine_progress(
+        return consensus_progress(
             self._views,
             self._dissemination.peers,
             self._validators,

@@ -1,4 +1,4 @@
-"""Tests of the consensus rules R1 to R8 on a single engine (PROTOCOL 7)."""
+"""Tests of the consensus rules R1 to R8 on a single coordinator (PROTOCOL 7)."""
 
 import pytest
 from msgspec.structs import replace
@@ -33,14 +33,14 @@ from tests.consensus.simplex.harness import (
     NULLIFY,
     WALL_MS,
     BuiltBlock,
-    EngineHarness,
+    CoordinatorHarness,
 )
 
 # R1: proposing.
 
 
 def test_active_leader_proposes_once_and_stores_block_and_vote_before_sending() -> None:
-    harness = EngineHarness(leads_view=1)
+    harness = CoordinatorHarness(leads_view=1)
     assert harness.sent_proposals() == []
     harness.add_action()
     effects = harness.advance()
@@ -54,14 +54,14 @@ def test_active_leader_proposes_once_and_stores_block_and_vote_before_sending() 
 
 
 def test_leader_with_nothing_to_propose_stays_idle() -> None:
-    harness = EngineHarness(leads_view=1)
+    harness = CoordinatorHarness(leads_view=1)
     harness.advance(50_000)
     assert harness.sent_votes() == []
-    assert not harness.engine.is_active
+    assert not harness.coordinator.is_active
 
 
 def test_leader_proposes_empty_block_if_last_block_is_not_final_after_8_message_delays() -> None:
-    harness = EngineHarness(leads_view=2)
+    harness = CoordinatorHarness(leads_view=2)
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.advance()
@@ -74,7 +74,7 @@ def test_leader_proposes_empty_block_if_last_block_is_not_final_after_8_message_
 
 
 def test_leader_requests_missing_certificate_from_next_views_leader_then_from_others() -> None:
-    harness = EngineHarness(n=7, leads_view=3)
+    harness = CoordinatorHarness(n=7, leads_view=3)
     harness.add_action()
     # The leader has a certificate for view 2, but none for view 1.
     harness.receive_certificate(harness.make_certificate(NULLIFY, 2))
@@ -85,14 +85,14 @@ def test_leader_requests_missing_certificate_from_next_views_leader_then_from_ot
             (recipient, decode_as(data, GetCert).view)
             for recipient, data in harness.sent_frames(FrameType.GET_CERT)
         ]
-        if not harness.engine.is_active or len(requests) > 5:
+        if not harness.coordinator.is_active or len(requests) > 5:
             break
     assert requests[0] == (harness.validators.leader(2), 1)
     assert len({recipient for recipient, _ in requests}) == len(requests) > 1
 
 
 def test_leader_waits_for_a_nullification_of_each_skipped_view_and_puts_them_in_its_block() -> None:
-    harness = EngineHarness(leads_view=3)
+    harness = CoordinatorHarness(leads_view=3)
     harness.add_action()
     harness.receive_certificate(harness.make_certificate(NULLIFY, 2))
     harness.advance()
@@ -105,7 +105,7 @@ def test_leader_waits_for_a_nullification_of_each_skipped_view_and_puts_them_in_
 
 
 def test_leader_does_not_propose_in_a_view_that_it_voted_to_nullify() -> None:
-    harness = EngineHarness(leads_view=1)
+    harness = CoordinatorHarness(leads_view=1)
     for signer in harness.others[:2]:
         harness.receive_vote(signer, NULLIFY, 1)
     harness.advance()
@@ -119,7 +119,7 @@ def test_leader_does_not_propose_in_a_view_that_it_voted_to_nullify() -> None:
 
 
 def test_idle_validator_stores_valid_proposal_before_voting_to_notarize() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_proposal(harness.make_block(1))
     effects = harness.advance()
     assert isinstance(effects[0], Persist)
@@ -129,7 +129,7 @@ def test_idle_validator_stores_valid_proposal_before_voting_to_notarize() -> Non
 
 def test_only_the_leaders_first_unsigned_early_proposal_is_accepted_and_it_is_not_a_vote() -> None:
     """A draft from another peer is a fault, and the leader's second draft is ignored."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     leader, block, rival = (
         harness.validators.leader(1),
         harness.make_block(1),
@@ -155,7 +155,7 @@ def test_only_the_leaders_first_unsigned_early_proposal_is_accepted_and_it_is_no
 
 def test_votes_received_after_an_unsigned_early_proposal_for_a_later_view_are_counted() -> None:
     """The draft's nullifications move the node to view 3, so it counts the votes that follow."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     leader, block = harness.validators.leader(3), harness.make_block(3)
     harness.receive(leader, FrameType.DRAFT, Draft(block.header_bytes, block.body_bytes))
     for signer in (leader, next(peer for peer in harness.others if peer != leader)):
@@ -165,13 +165,13 @@ def test_votes_received_after_an_unsigned_early_proposal_for_a_later_view_are_co
 
 
 def test_validator_votes_to_notarize_an_empty_block() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_proposal(harness.make_block(1, actions=()))
     harness.advance()
     assert harness.sent_votes() == [(NOTARIZE, 1)]
 
 
-def make_defective_block(harness: EngineHarness, defect: str) -> BuiltBlock:
+def make_defective_block(harness: CoordinatorHarness, defect: str) -> BuiltBlock:
     """Return a block for view 3 that extends a block of view 1 and has the given defect."""
     first, rival = harness.make_block(1), harness.make_block(1, actions=(b"rival",))
     good = harness.make_block(3, first, (b"y",))
@@ -257,9 +257,9 @@ DEFECT_ERRORS = {
 }
 
 
-def propose_defective_block(defect: str) -> EngineHarness:
-    """Move an engine to view 3, then deliver a proposal that has the given defect."""
-    harness = EngineHarness()
+def propose_defective_block(defect: str) -> CoordinatorHarness:
+    """Move a coordinator to view 3, then deliver a proposal that has the given defect."""
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.advance()
@@ -291,7 +291,7 @@ def test_invalid_proposal_is_nullified_immediately_and_its_leader_is_reported(de
 def test_invalid_proposal_gets_no_notarize_vote_from_node_that_missed_certificates(
     defect: str,
 ) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_proposal(harness.make_block(1))
     harness.advance()
     harness.receive_proposal(make_defective_block(harness, defect))
@@ -301,7 +301,7 @@ def test_invalid_proposal_gets_no_notarize_vote_from_node_that_missed_certificat
 
 
 def test_proposal_that_forks_from_final_block_is_invalid_despite_valid_certificates() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first, rival = harness.make_block(1), harness.make_block(1, actions=(b"rival",))
     harness.finalize_block(first)
     harness.receive_proposal(harness.make_block(2, rival, (b"y",)))
@@ -320,7 +320,7 @@ def test_proposal_that_forks_from_final_block_is_invalid_despite_valid_certifica
 def test_finalization_of_an_old_block_does_not_justify_a_proposal_in_a_later_view(
     used_as: str,
 ) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
     proof = harness.make_certificate(FINALIZE, 1, first.hash)
@@ -341,18 +341,18 @@ def test_finalization_of_an_old_block_does_not_justify_a_proposal_in_a_later_vie
 
 
 def test_proposal_for_later_view_is_not_stored_without_a_certificate_for_entering_it() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     good = harness.make_block(3)
     first, skip = good.body.skips
     harness.receive_proposal(good.with_body(skips=(first, skip[:-1] + bytes((skip[-1] ^ 1,)))))
     harness.advance()
-    assert harness.engine._views.get(3) is None
+    assert harness.coordinator._views.get(3) is None
     error = "proposal lacks a certificate for entering view 3"
     assert harness.peer_faults() == [(harness.validators.leader(3), error)]
 
 
 def test_forged_finalization_of_the_final_block_is_a_peer_fault() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     second = harness.make_block(2, first, (b"y",))
     for block in (first, second):
@@ -363,8 +363,8 @@ def test_forged_finalization_of_the_final_block_is_a_peer_fault() -> None:
     harness.receive_certificate(harness.make_certificate(FINALIZE, 1, first.hash))
     harness.advance()
     # as if a descendant's finalization had block the block final
-    harness.engine._views.finalization = None
-    harness.engine._views.final = harness.engine.final
+    harness.coordinator._views.finalization = None
+    harness.coordinator._views.final = harness.coordinator.final
     forged = replace(harness.make_certificate(FINALIZE, 1, first.hash), signatures=proof.signatures)
     harness.receive_certificate(forged)
     harness.advance()
@@ -372,30 +372,30 @@ def test_forged_finalization_of_the_final_block_is_a_peer_fault() -> None:
 
 
 def test_second_notarize_vote_with_own_key_is_flagged_as_not_cast_by_this_node() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.advance()
     harness.receive_vote(harness.me, NOTARIZE, 1, first.hash)
-    assert harness.engine._views.unknown_own_votes == []
+    assert harness.coordinator._views.unknown_own_votes == []
     harness.receive_vote(harness.me, NOTARIZE, 1, harness.make_block(1, actions=(b"other",)).hash)
-    assert harness.engine._views.unknown_own_votes == [(NOTARIZE, 1)]
+    assert harness.coordinator._views.unknown_own_votes == [(NOTARIZE, 1)]
 
 
 def test_leaders_second_proposal_does_not_replace_the_first() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     # timestamp too far ahead, so the vote is postponed
     first = harness.make_block(1, time_ms=WALL_MS + harness.now_ms + 3_000 + 100)
     harness.receive_proposal(first)
     harness.receive_proposal(harness.make_block(1, actions=(b"other",)))
     harness.advance()
-    candidate = harness.engine._views.get_or_create(1).proposal
+    candidate = harness.coordinator._views.get_or_create(1).proposal
     assert candidate is not None
     assert candidate.hash == first.hash
 
 
 def test_proposal_of_another_epoch_is_ignored() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first.with_header(epoch=1))
     harness.advance()
@@ -403,7 +403,7 @@ def test_proposal_of_another_epoch_is_ignored() -> None:
 
 
 def test_first_block_of_an_epoch_is_invalid_with_a_parent_certificate() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(
         first.with_body(parent_cert=encode(harness.make_certificate(NOTARIZE, 1, first.hash)))
@@ -413,22 +413,22 @@ def test_first_block_of_an_epoch_is_invalid_with_a_parent_certificate() -> None:
 
 
 def test_certificates_in_a_proposal_advance_a_lagging_node_to_its_view() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.advance()
     harness.receive_proposal(harness.make_block(3, first, (b"y",)))
     harness.advance()
-    assert harness.engine.view == 3
+    assert harness.coordinator.view == 3
     assert (NOTARIZE, 3) in harness.sent_votes()
-    assert harness.engine.tip.hash == first.hash
+    assert harness.coordinator.tip.hash == first.hash
 
 
 @pytest.mark.parametrize("cause", ["block time", "application"])
 def test_vote_on_proposal_that_is_not_valid_yet_is_postponed_without_a_peer_fault(
     cause: str,
 ) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     valid_at_ms = harness.now_ms + 100
     if cause == "block time":
         harness.receive_proposal(harness.make_block(1, time_ms=WALL_MS + valid_at_ms + 3_000))
@@ -445,7 +445,7 @@ def test_vote_on_proposal_that_is_not_valid_yet_is_postponed_without_a_peer_faul
 @pytest.mark.parametrize("step_ms", [1, 2])
 def test_only_the_earliest_child_of_a_block_from_the_future_gets_a_vote(step_ms: int) -> None:
     """A cheater can confirm a fast clock until its block is notarized, and then deny that clock."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     parent = harness.make_block(1, time_ms=WALL_MS + 3_600_000)
     harness.receive_proposal(parent)
     child = harness.make_block(2, parent, (), time_ms=parent.header.time_ms + step_ms)
@@ -455,7 +455,7 @@ def test_only_the_earliest_child_of_a_block_from_the_future_gets_a_vote(step_ms:
 
 
 def test_leader_holds_back_its_own_block_while_it_is_too_early() -> None:
-    harness = EngineHarness(leads_view=1)
+    harness = CoordinatorHarness(leads_view=1)
     valid_at_ms = harness.now_ms + 100
     harness.app.early_ms = lambda _block: valid_at_ms - harness.now_ms  # type: ignore[method-assign, assignment]
     harness.add_action()
@@ -467,7 +467,7 @@ def test_leader_holds_back_its_own_block_while_it_is_too_early() -> None:
 
 
 def test_proposal_with_far_future_timestamp_is_nullified_only_on_timeout() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_proposal(harness.make_block(1, time_ms=WALL_MS + harness.now_ms + 3_600_000))
     harness.advance(5 * DELTA_MS - 1)
     assert harness.sent_votes() == []
@@ -477,18 +477,18 @@ def test_proposal_with_far_future_timestamp_is_nullified_only_on_timeout() -> No
 
 
 def test_leaders_second_proposal_gets_no_vote_and_becomes_evidence() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_proposal(harness.make_block(1))
     harness.advance()
     harness.receive_proposal(harness.make_block(1, actions=(b"other",)))
     harness.advance()
     assert harness.sent_votes() == [(NULLIFY, 1)]
-    assert len(harness.engine.evidence) == 1
+    assert len(harness.coordinator.evidence) == 1
     assert harness.peer_faults() == [(harness.validators.leader(1), "TWO_NOTARIZE in view 1")]
 
 
 def test_validator_that_nullified_a_view_may_notarize_but_not_finalize_its_block() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.add_action(b"z")
     harness.advance(3 * DELTA_MS)
     assert (NULLIFY, 1) in harness.sent_votes()
@@ -499,7 +499,7 @@ def test_validator_that_nullified_a_view_may_notarize_but_not_finalize_its_block
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, first.hash))
     harness.advance(20)
     assert (FINALIZE, 1) not in harness.sent_votes()
-    assert harness.engine.view == 2
+    assert harness.coordinator.view == 2
 
 
 @pytest.mark.parametrize("sender_role", ["leader", "other"])
@@ -507,7 +507,7 @@ def test_validator_that_nullified_a_view_may_notarize_but_not_finalize_its_block
 def test_proposal_without_valid_leader_vote_is_a_fault_of_the_sender(
     sender_role: str, defect: str
 ) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     block = harness.make_block(1)
     leader = harness.validators.leader(1)
     non_leader = next(i for i in harness.others if i != leader)
@@ -527,7 +527,7 @@ def test_proposal_without_valid_leader_vote_is_a_fault_of_the_sender(
 
 
 def test_proposal_with_mismatched_body_does_not_block_the_correct_proposal() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     block, other = harness.make_block(1), harness.make_block(1, actions=(b"y",))
     vote = harness.sign_vote(harness.validators.leader(1), NOTARIZE, 1, block.hash)
     harness.receive(
@@ -544,7 +544,7 @@ def test_proposal_with_mismatched_body_does_not_block_the_correct_proposal() -> 
 
 
 def test_notarization_causes_one_finalize_vote_and_advances_the_view() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_proposal(first)
     harness.advance()
@@ -552,22 +552,22 @@ def test_notarization_causes_one_finalize_vote_and_advances_the_view() -> None:
         harness.receive_vote(signer, NOTARIZE, 1, first.hash)
     harness.advance()
     assert harness.sent_votes() == [(FINALIZE, 1)]
-    assert harness.engine.view == 2
+    assert harness.coordinator.view == 2
     for signer in harness.others:
         harness.receive_vote(signer, FINALIZE, 1, first.hash)
     effects = harness.advance()
     assert isinstance(effects[0], Persist)
     assert any(isinstance(record, FinalLogged) for record in effects[0].records)
     assert [e.height for e in effects if isinstance(e, Committed)] == [1]
-    assert not harness.engine.is_active
+    assert not harness.coordinator.is_active
 
 
 def test_notarization_of_missing_block_advances_the_view_and_starts_a_fetch() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, first.hash))
     harness.advance()
-    assert harness.engine.view == 2
+    assert harness.coordinator.view == 2
     ((recipient, data),) = harness.sent_frames(FrameType.GET_BLOCKS)
     assert recipient == harness.validators.leader(1)
     assert decode_as(data, GetBlocks).hash == first.hash
@@ -582,7 +582,7 @@ def test_notarization_of_missing_block_advances_the_view_and_starts_a_fetch() ->
 
 
 def test_postponed_proposal_gets_its_vote_as_soon_as_its_parent_is_fetched() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     for signer in harness.others[:2]:
         harness.receive_vote(signer, NULLIFY, 1)
@@ -597,7 +597,7 @@ def test_postponed_proposal_gets_its_vote_as_soon_as_its_parent_is_fetched() -> 
 
 
 def test_certificate_in_a_postponed_proposal_is_processed_immediately() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, first.hash))
     harness.advance()
@@ -610,7 +610,7 @@ def test_certificate_in_a_postponed_proposal_is_processed_immediately() -> None:
 
 
 def serve_block_requests(
-    harness: EngineHarness, chain: list[BuiltBlock], *certificates: Certificate
+    harness: CoordinatorHarness, chain: list[BuiltBlock], *certificates: Certificate
 ) -> list[int]:
     """Respond to each block request from `chain`, and return the heights that became final.
 
@@ -643,16 +643,16 @@ def serve_block_requests(
 
 
 def test_finalized_block_and_its_ancestors_are_fetched_and_committed_in_order() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     chain = harness.make_chain(29)
     harness.receive_certificate(harness.make_certificate(FINALIZE, 29, chain[-1].hash))
     assert serve_block_requests(harness, chain) == list(range(1, 30))
-    assert harness.engine.view == 30
-    assert harness.engine.final.hash == chain[-1].hash
+    assert harness.coordinator.view == 30
+    assert harness.coordinator.final.hash == chain[-1].hash
 
 
 def test_fetched_finalization_is_stored_and_served_with_its_block() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     chain = harness.make_chain(20)
     finalization = harness.make_certificate(FINALIZE, 16, chain[15].hash)
     harness.receive_certificate(harness.make_certificate(FINALIZE, 20, chain[-1].hash))
@@ -665,11 +665,11 @@ def test_fetched_finalization_is_stored_and_served_with_its_block() -> None:
         harness.advance()
         ((_, data),) = harness.sent_frames(FrameType.BLOCKS)
         assert decode_as(data, Blocks).certificates == (finalization,)
-        harness.start_engine()
+        harness.start_coordinator()
 
 
 def test_block_response_with_forged_certificate_is_discarded_and_peer_is_switched() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     second = harness.make_block(2, first, (b"y",))
     harness.receive_certificate(harness.make_certificate(FINALIZE, 2, second.hash))
@@ -685,13 +685,13 @@ def test_block_response_with_forged_certificate_is_discarded_and_peer_is_switche
     assert harness.peer_faults() == [
         (byzantine_peer, "block response contains an invalid certificate")
     ]
-    assert harness.engine.final.height == 0
+    assert harness.coordinator.final.height == 0
     ((next_peer, _),) = harness.sent_frames(FrameType.GET_BLOCKS)
     assert next_peer is not None
     assert next_peer != byzantine_peer
     harness.receive(next_peer, FrameType.BLOCKS, replace(response, certificates=(finalization,)))
     harness.advance()
-    assert harness.engine.final.height == 2
+    assert harness.coordinator.final.height == 2
     harness.receive(
         byzantine_peer, FrameType.BLOCKS, replace(response, certificates=(replace(forged, view=3),))
     )
@@ -702,7 +702,7 @@ def test_block_response_with_forged_certificate_is_discarded_and_peer_is_switche
 @pytest.mark.parametrize("was_proposed", [True, False])
 def test_notarized_block_on_a_nullified_fork_does_not_halt_the_node(was_proposed: bool) -> None:
     """A view can be both notarized and nullified, and a later leader may skip it (PROTOCOL 7)."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     ancestor = harness.make_block(2, first, (b"kept",))
     fork = harness.make_block(3, first, (b"beside",))
@@ -719,19 +719,19 @@ def test_notarized_block_on_a_nullified_fork_does_not_halt_the_node(was_proposed
     # finalization.
     harness.receive_certificate(harness.make_certificate(FINALIZE, 4, last.hash))
     assert serve_block_requests(harness, [first, ancestor, fork, last, child]) == [1, 2, 3]
-    assert not harness.engine.halted
+    assert not harness.coordinator.halted
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 5, child.hash))
     serve_block_requests(harness, [first, ancestor, fork, last, child])
-    assert harness.engine.tip.hash == child.hash
+    assert harness.coordinator.tip.hash == child.hash
     harness.receive_certificate(harness.make_certificate(FINALIZE, 5, child.hash))
     serve_block_requests(harness, [first, ancestor, fork, last, child])
-    assert harness.engine.final.height == 4
-    assert not harness.engine.halted
+    assert harness.coordinator.final.height == 4
+    assert not harness.coordinator.halted
 
 
 def test_notarized_block_that_skips_a_finalized_block_halts_the_node() -> None:
     """A later notarized block must extend every block with a finalization (PROTOCOL 7.1, G4)."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     final = harness.make_block(2, first, (b"final",))
     fork = harness.make_block(3, first, (b"beside",))
@@ -740,28 +740,32 @@ def test_notarized_block_that_skips_a_finalized_block_halts_the_node() -> None:
     harness.receive_proposal(fork)
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 3, fork.hash))
     serve_block_requests(harness, [first, final, fork])
-    assert harness.engine.halted == "two chains are certified at height 2"
+    assert harness.coordinator.halted == "two chains are certified at height 2"
 
 
 def test_last_block_of_epoch_is_stored_with_the_empty_blocks_that_finalized_it() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     seal = harness.make_block(1, flags=BlockFlag.SEAL)
     chain = [seal]
     for view in (2, 3, 5, 6, 7):
         chain.append(harness.make_block(view, chain[-1], (), flags=BlockFlag.TAIL))
     harness.receive_certificate(harness.make_certificate(FINALIZE, 7, chain[-1].hash))
     assert serve_block_requests(harness, chain) == [1]
-    proof = harness.engine.sealed
+    proof = harness.coordinator.sealed
     assert proof is not None
     assert proof.digest == chain[-1].hash
     for block in chain:
-        assert harness.engine.bytes_of(block.hash) == (block.header_bytes, block.body_bytes, b"")
+        assert harness.coordinator.bytes_of(block.hash) == (
+            block.header_bytes,
+            block.body_bytes,
+            b"",
+        )
     stored = [record.hash for record in harness.disk if isinstance(record, BlockLogged)]
     assert sorted(stored) == sorted(block.hash for block in chain)
 
 
 def test_chain_longer_than_the_non_final_block_cache_is_still_finalized() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     chain: list[BuiltBlock] = []
     for view in range(1, OPEN_BLOCKS_MAX + 10):
         chain.append(harness.make_block(view, chain[-1] if chain else None, (bytes((view,)),)))
@@ -769,14 +773,14 @@ def test_chain_longer_than_the_non_final_block_cache_is_still_finalized() -> Non
             harness.receive_proposal(chain[-1])
         harness.receive_certificate(harness.make_certificate(NOTARIZE, view, chain[-1].hash))
         serve_block_requests(harness, chain)
-    assert harness.engine.final.height == 0
+    assert harness.coordinator.final.height == 0
     harness.receive_certificate(harness.make_certificate(FINALIZE, len(chain), chain[-1].hash))
     assert serve_block_requests(harness, chain) == list(range(1, len(chain) + 1))
 
 
 @pytest.mark.parametrize("fetched", [False, True])
 def test_certified_block_that_fails_to_execute_halts_the_node(fetched: bool) -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     block = harness.make_block(1).with_header(state_root=bytes(32))
     if not fetched:
         harness.receive_proposal(block)
@@ -788,8 +792,8 @@ def test_certified_block_that_fails_to_execute_halts_the_node(fetched: bool) -> 
         harness.advance()
     assert any(isinstance(effect, Halt) for effect in harness.effects)
     assert harness.sent_votes() == []
-    assert "diverged" in harness.engine.halted
-    assert harness.engine.deadline_ms is None
+    assert "diverged" in harness.coordinator.halted
+    assert harness.coordinator.deadline_ms is None
     harness.add_action()
     harness.advance(1_000)
     assert harness.sent_votes() == []
@@ -810,7 +814,7 @@ def test_finalized_block_with_an_invalid_header_halts_the_node(
     defect: str, first_flags: BlockFlag
 ) -> None:
     """A sole validator can finalize any header, and then hand its table over to this node."""
-    harness, (fields, error) = EngineHarness(), HEADER_DEFECTS[defect]
+    harness, (fields, error) = CoordinatorHarness(), HEADER_DEFECTS[defect]
     flags = BlockFlag.TAIL if first_flags == BlockFlag.SEAL else BlockFlag.PLAIN
     first = harness.make_block(5, flags=first_flags)
     invalid = harness.make_block(6, first, (), flags=flags).with_header(**fields)
@@ -818,48 +822,51 @@ def test_finalized_block_with_an_invalid_header_halts_the_node(
     last = harness.make_block(7, invalid, (), flags=flags)
     harness.receive_certificate(harness.make_certificate(FINALIZE, 7, last.hash))
     serve_block_requests(harness, [first, invalid, last])
-    assert error in harness.engine.halted
-    assert (harness.engine.final.height, harness.engine.sealed) == (int(not first_flags), None)
+    assert error in harness.coordinator.halted
+    assert (harness.coordinator.final.height, harness.coordinator.sealed) == (
+        int(not first_flags),
+        None,
+    )
 
 
 def test_seal_whose_finalization_names_another_view_halts_the_node() -> None:
     """The node could not prove the change of epoch to anybody."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     seal = harness.make_block(1, flags=BlockFlag.SEAL)
     harness.receive_certificate(harness.make_certificate(FINALIZE, 2, seal.hash))
     assert serve_block_requests(harness, [seal]) == []
-    assert "does not match its finalization" in harness.engine.halted
+    assert "does not match its finalization" in harness.coordinator.halted
 
 
 def test_seal_whose_view_has_the_finalization_of_another_block_halts_the_node() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     seal = harness.make_block(1, flags=BlockFlag.SEAL)
     tail = harness.make_block(2, seal, (), flags=BlockFlag.TAIL)
     for block, digest in (seal, bytes(range(32))), (tail, tail.hash):
         harness.receive_proposal(block)
         harness.receive_certificate(harness.make_certificate(FINALIZE, block.header.view, digest))
     harness.advance()
-    assert harness.engine.sealed is None
-    assert "does not match its finalization" in harness.engine.halted
+    assert harness.coordinator.sealed is None
+    assert "does not match its finalization" in harness.coordinator.halted
 
 
 def test_invalid_block_that_arrives_with_its_notarization_gets_no_finalize_vote() -> None:
     """The node has not voted to nullify this view, so only the failed execution stops its vote."""
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     block = harness.make_block(1).with_header(state_root=bytes(32))
     harness.receive_proposal(block)
     harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, block.hash))
     harness.advance()
-    assert "diverged" in harness.engine.halted
+    assert "diverged" in harness.coordinator.halted
     assert harness.sent_votes() == []
     assert not any(isinstance(record, VoteLogged) for record in harness.disk)
 
 
 def test_fetched_finalized_chain_that_conflicts_with_final_block_halts_the_node() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first, rival = harness.make_block(1), harness.make_block(1, actions=(b"rival",))
     harness.finalize_block(first)
-    assert harness.engine.final.height == 1
+    assert harness.coordinator.final.height == 1
     child = harness.make_block(2, rival, (b"y",))
     harness.receive_certificate(harness.make_certificate(FINALIZE, 2, child.hash))
     harness.advance()
@@ -867,11 +874,11 @@ def test_fetched_finalized_chain_that_conflicts_with_final_block_halts_the_node(
         if requests := harness.sent_frames(FrameType.GET_BLOCKS):
             harness.receive_block(block, sender=requests[0][0])
             harness.advance()
-    assert "final" in harness.engine.halted
+    assert "final" in harness.coordinator.halted
 
 
 def test_finalization_of_cached_block_that_conflicts_with_final_block_halts_the_node() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     first = harness.make_block(1)
     harness.finalize_block(first)
     rival = harness.make_block(2, None, (b"rival",))
@@ -879,11 +886,11 @@ def test_finalization_of_cached_block_that_conflicts_with_final_block_halts_the_
     harness.advance()
     harness.receive_certificate(harness.make_certificate(FINALIZE, 2, rival.hash))
     harness.advance()
-    assert harness.engine.halted == "two chains are final at height 1"
+    assert harness.coordinator.halted == "two chains are final at height 1"
 
 
 def test_late_proposal_for_a_nullified_view_is_not_stored() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     harness.receive_certificate(harness.make_certificate(NULLIFY, 1))
     harness.advance()
     late = harness.make_block(1)
@@ -895,7 +902,7 @@ def test_late_proposal_for_a_nullified_view_is_not_stored() -> None:
 
 
 def test_notarized_block_replaces_candidate_block_of_an_equivocating_leader() -> None:
-    harness = EngineHarness()
+    harness = CoordinatorHarness()
     candidate, certified = harness.make_block(1), harness.make_block(1, actions=(b"other",))
     harness.receive_proposal(candidate)
     harness.advance()
@@ -904,18 +911,18 @@ def test_notarized_block_replaces_candidate_block_of_an_equivocating_leader() ->
     harness.receive_proposal(certified)
     harness.advance()
     assert harness.sent_votes() == [(FINALIZE, 1)]
-    assert harness.engine.tip.hash == certified.hash
+    assert harness.coordinator.tip.hash == certified.hash
 
 
 @pytest.mark.parametrize("time_ms", [BLOCK_TIME_MS_MAX + 1, INT_MAX])
 def test_block_with_a_time_beyond_the_limit_is_refused_although_it_is_certified(
     time_ms: int,
 ) -> None:
-    harness = EngineHarness(leads_view=2)
+    harness = CoordinatorHarness(leads_view=2)
     harness.add_action(b"y")
     harness.finalize_block(harness.make_block(1, time_ms=time_ms))
     assert harness.sent_proposals() == []
-    assert harness.engine.final.height == 0
+    assert harness.coordinator.final.height == 0
     assert harness.peer_faults() == [(harness.validators.leader(1), "malformed proposal")]
 
 
@@ -926,8 +933,8 @@ def test_block_with_a_time_beyond_the_limit_is_refused_although_it_is_certified(
 def test_leader_proposes_no_block_with_a_time_beyond_the_limit(
     parent_ms: int, proposed_ms: list[int]
 ) -> None:
-    harness = EngineHarness(leads_view=2)
+    harness = CoordinatorHarness(leads_view=2)
     harness.add_action(b"y")
     harness.finalize_block(harness.make_block(1, time_ms=parent_ms))
-    assert harness.engine.final.height == 1
+    assert harness.coordinator.final.height == 1
     assert [header.time_ms for header, _ in harness.sent_proposals()] == proposed_ms
