@@ -31,7 +31,9 @@ class Validators:
     """The validator set of one epoch, sorted by consensus key."""
 
     keys: tuple[PublicKey, ...]
+    """From 1 to 128 different keys in ascending order. Each must pass `is_acceptable_key`."""
     leader_seed: Digest
+    """Determines the order of the leaders. It must be the same on every node."""
     kids: tuple[KeyId, ...] = field(init=False)
     index_of_kid: dict[KeyId, ValidatorIndex] = field(init=False)
     n: int = field(init=False)

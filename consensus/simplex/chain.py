@@ -29,7 +29,12 @@ The finalization is empty if the block has none of its own.
 
 
 class BuiltBlock(msgspec.Struct, frozen=True, gc=False):
-    """The contents that the application chose for a new block, and the Merkle roots after it."""
+    """The contents that the application chose for a new block, and the Merkle roots after it.
+
+    An action may have 64 KiB (`ACTION_BYTES_MAX`), and all items together 512 KiB
+    (`BODY_BYTES_MAX`). Peers cannot decode a block with more than about 65,000 items. Consensus
+    copies both roots into the header, and `Application.execute` must check them.
+    """
 
     system: tuple[bytes, ...]
     actions: tuple[bytes, ...]

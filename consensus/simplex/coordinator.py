@@ -91,8 +91,9 @@ current.
 class ConsensusCoordinator:
     """Applies the Simplex rules R0 to R9 for one validator or follower in one epoch.
 
-    Call the input methods, then `advance`, and perform the returned effects in order. Call
-    `advance` again at `deadline_ms`.
+    Call `start` once. Pass each frame through `parse_frame` to `receive`. Then call `advance`, and
+    perform the returned effects in order. Call `advance` again at `deadline_ms`, and whenever the
+    application gets new input.
     """
 
     def __init__(
@@ -114,17 +115,20 @@ class ConsensusCoordinator:
         """Create the coordinator and restore its state from the journal.
 
         Args:
-            chain_id: The id of the table.
-            epoch: The epoch number.
+            chain_id: The 32-byte id of the chain. Signatures are valid for this chain only.
+            epoch: The epoch number. It is 0 if the validators never change.
             validators: The validator set of the epoch.
-            me: This node's peer index. Followers have indices after the validators.
+            me: This node's peer index. A validator's is the position of its key in
+                `validators.keys`. Followers have indices after the validators.
             signer: This node's consensus key, or None for a follower. A follower verifies, fetches
                 and serves blocks, but does not vote.
             verify: The signature verification function.
             app: The replicated application.
             base: The newest finalized block that `app` has executed. The default is genesis.
             recovered: The journal contents.
-            load_block: Loads a stored block by hash.
+            load_block: Given a block's hash, returns the `header` and `body` of its `BlockLogged`
+                and the `certificate` of its `FinalLogged` (or b""), or None if it is not stored.
+                Without it, a peer can fetch only the blocks that are still in memory.
             peer_count: The number of validators and followers, including this node.
             signing_floor: How far this node may have signed votes that the journal lacks
                 (PROTOCOL 9.2).
@@ -154,6 +158,7 @@ class ConsensusCoordinator:
         self.timing = self._dissemination.timing
         self._backoff = ViewBackoff(self._views, validators.f)
         self.deadline_ms: int | None = None
+        """The value of `Now.mono_ms` at which `advance` is next due, or None if no timer runs."""
         self._now, self._has_work, self._has_new_input = Now(0, 0), False, True
         # When a timer can next make a rule fire, and the delay estimate used to compute that time.
         self._rules_ms: int | None = None

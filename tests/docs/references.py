@@ -25,6 +25,8 @@ PYTHON_MODULES = {
     "has examples.",
     "node.game.rules": "The interface of a game. See [Add a game](../writing-a-game.md).",
     "node.game.one_roll": "Rules for a game in which the next roll decides every bet.",
+    "consensus.api": "Import these names from `consensus`. "
+    "[key_value.py](../examples/key_value.py) is a complete program.",
 }
 
 
