@@ -8,6 +8,10 @@ provides the rest:
 - A clock, whose readings it passes in as `Now`.
 - A journal that stores the records of each `Persist` effect. After a restart, pass them to
   `Recovered.of`. A validator that restarts without them can contradict its own votes.
+
+Some names serve only as types. `Digest`, `BlockHash` and `PublicKey` are `bytes` of length 32, and
+`ValidatorIndex` is an `int`. `Effect` and `LogRecord` are the unions of all effects and all journal
+records. A coordinator returns only `Persist`, `Send`, `Committed`, `PeerFault` and `Halt`.
 """
 
 from consensus.crypto.signing import PublicKey, Signer, SigningKey, is_acceptable_key, verify

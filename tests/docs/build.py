@@ -30,6 +30,7 @@ SETTINGS = {
     "highlight_language": "text",
     "smartquotes": False,  # They would turn the two hyphens of an option into a dash.
     "default_role": "literal",  # Docstrings mark code with single backticks.
+    "autoclass_content": "both",  # The docstring of `__init__` describes the arguments.
     "autodoc_member_order": "bysource",
     "napoleon_use_ivar": True,
     "toc_object_entries_show_parents": "hide",

@@ -149,7 +149,11 @@ def python_reference() -> Iterator[str]:
     for module, introduction in PYTHON_MODULES.items():
         yield f"## {module.removesuffix('.api')}"
         yield introduction
-        yield f"```{{eval-rst}}\n.. automodule:: {module}\n   :members:\n```"
+        options = "   :members:\n"
+        if module == "netsim.api":
+            options += "   :exclude-members: Send\n"  # Sphinx describes a class only once.
+            yield "`Send` is the same class as in [consensus](#consensus)."
+        yield f"```{{eval-rst}}\n.. automodule:: {module}\n{options}```"
 
 
 REFERENCES = {
