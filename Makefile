@@ -250,6 +250,24 @@ dist: $(VENV)/.dist
 test-dist: programs dist $(VENV)/.wine
 	$(BIN)/python -m tests.windows --standalone
 
+# Regenerates the lock files from pyproject.toml and package.json. Needs Node.js. It keeps the pinned
+# versions, except those of the Python packages in `UPGRADE`. `UPGRADE=all` upgrades everything.
+.PHONY: locks
+UPGRADES_ALL := $(filter all,$(UPGRADE))
+LOCK := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
+  --no-emit-index-url --no-header --no-annotate \
+  $(if $(UPGRADES_ALL),--upgrade,$(addprefix --upgrade-package=,$(UPGRADE)))
+# The lock files are installed into one environment, so they all take their versions from the largest.
+LOCK_LIKE_DEV := $(LOCK) --constraints requirements-dev.lock
+PRINT_BUILD_REQUIREMENTS := $(BIN)/python -c 'import sys, tomllib; \
+  print(*tomllib.load(sys.stdin.buffer)["build-system"]["requires"], sep="\n")' < pyproject.toml
+locks: $(VENV)/.dev
+	$(LOCK) pyproject.toml --all-extras --group dev -o requirements-dev.lock
+	$(LOCK_LIKE_DEV) pyproject.toml --extra ble --extra metrics --group test -o requirements-test.lock
+	$(LOCK_LIKE_DEV) --group dist -o requirements-dist.lock
+	$(PRINT_BUILD_REQUIREMENTS) | $(LOCK_LIKE_DEV) pyproject.toml - -o requirements.lock
+	npm $(if $(UPGRADES_ALL),update,install) --package-lock-only --ignore-scripts --no-audit --no-fund
+
 $(VENV)/.wine: $(VENV)/.dev
 	@command -v wine >/dev/null || $(BIN)/python -m tests.programs --no-install-recommends wine wine64 binutils
 	@touch $@

@@ -2,7 +2,7 @@
 
 The measurement includes all game work of a node: a receipt for each operation, the result and
 ledger postings of each roll, and the ledger check after each block. If the craps simulator crapssim
-is installed (extra `bench`), it plays the same strategies. With the same dice, both programs must
+is installed (group `bench`), it plays the same strategies. With the same dice, both programs must
 end with the same balances (`balance_difference` is 0).
 
 There are three workloads with eight players: up to 13 bets each, a different strategy with one to
