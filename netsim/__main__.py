@@ -114,7 +114,7 @@ def _simulate(scenario: Scenario, seed: int, **options: Any) -> tuple[Outcome, R
 
 
 def _load_token(text: str, seed: int | None, plugins: Sequence[Path]) -> Token:
-    """Parse the token `text`, or that of `seed` in the saved sweep whose directory is `text`."""
+    """Parse a token. `text` may also be the directory of a run, or with `seed` of a sweep."""
     if seed is not None:
         match query_sweep(Path(text), "SELECT token FROM seed WHERE seed = ? LIMIT 1", seed):
             case [(str(found),)] if found:
@@ -122,7 +122,9 @@ def _load_token(text: str, seed: int | None, plugins: Sequence[Path]) -> Token:
             case _:
                 raise _UsageError(f"{text} has no finished run of seed {seed}; use `netsim run`")
     elif os.path.isdir(text):  # noqa: PTH112  (never raises, even for a long token)
-        raise _UsageError(f"{text} is a directory; choose a seed of that sweep with --seed")
+        from netsim.runner.report import token_of_run
+
+        text = token_of_run(Path(text))
     files = [read_plugin(path) for path in plugins]
     token = parse_token(text)
     token.check_plugins(files)
@@ -246,7 +248,7 @@ def _parse_time_ms(text: str) -> int:
 @click.option("--node", type=click.IntRange(0), help="Print the trace events of this node.")
 @click.option("--table", type=int, default=0, help="Table for --node and --record (default: 0).")
 @click.option("--record", type=click.Path(path_type=Path), metavar="DIR",
-              help="Save each node's recording, for `bitcraps log DIR`.")  # fmt: skip
+              help="Save each node's recording and any log, for `bitcraps log DIR`.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @click.option("--jobs", type=_JOBS, default=count_cores, help=_JOBS_HELP)
 @_plugin_option
@@ -261,7 +263,10 @@ def replay(  # noqa: PLR0917  (one parameter per option)
     jobs: int,
     plugins: Sequence[Path],
 ) -> None:
-    """Repeat the run that TOKEN describes, and verify that its digest matches."""
+    """Repeat the run that TOKEN describes, and verify that its digest matches.
+
+    In place of TOKEN, you can give the directory that `netsim run` has saved.
+    """
     parsed = _load_token(token, seed, plugins)
     with _usage_errors(ValueError):
         until_ms = None if until is None else _parse_time_ms(until)
@@ -403,7 +408,10 @@ def report(path: Path) -> None:
 def shrink_run(  # noqa: PLR0917  (one parameter per option)
     token: str, seed: int | None, runs_max: int, out: Path, as_json: bool, plugins: Sequence[Path]
 ) -> None:
-    """Reduce the failing run of TOKEN to a smaller one that violates the same rule."""
+    """Reduce the failing run of TOKEN to a smaller one that violates the same rule.
+
+    In place of TOKEN, you can give the directory that `netsim run` has saved.
+    """
     from netsim.runner.shrink import shrink
 
     parsed = _load_token(token, seed, plugins)
@@ -511,7 +519,7 @@ def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) ->
         click.echo(json.dumps({**outcome.to_dict(), **extra}))
         return
     speed = outcome.events / max(outcome.wall_seconds, 1e-6)
-    verb = "of real time" if outcome.note else "simulated"
+    verb = "of real time" if outcome.tier == "process" else "simulated"
     unused = unused_classes(outcome.counters) if outcome.verdict == "ok" else ()
     caveat = f", but it did not use {', '.join(unused)}" if unused else ""
     click.echo(f"{outcome.name} seed {outcome.seed}: {outcome.verdict}{caveat}")
@@ -529,8 +537,7 @@ def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) ->
         f"  {outcome.sim_seconds:.1f} s {verb} in {outcome.wall_seconds:.2f} s, "
         f"{outcome.events:,} events, {speed:,.0f} events/s"
     )
-    if outcome.note:
-        click.echo(f"  {outcome.note}")
+    click.echo(f"  {outcome.note}")
     _print_counters(outcome.counters)
     if extra.get("run"):
         click.echo(f"  saved in {extra['run']}")

@@ -37,18 +37,19 @@ Result = TypeVar("Result")
 
 
 @contextmanager
-def deterministic_environment(seed: int) -> Iterator[None]:
+def deterministic_environment(seed: int, *, has_logs: bool = False) -> Iterator[None]:
     """Enter `seeded_system`, and keep everything else about this computer from affecting a run.
 
-    Inside the context, the nodes log nothing and other sources of nondeterminism raise
-    `NondeterminismError`.
+    Inside the context, other sources of nondeterminism raise `NondeterminismError`. The nodes open
+    no log files. Their loggers are silent, unless `has_logs` is set.
     """
 
     def read_variable(name: str, _default: object = None) -> str:
         return VARIABLES[name] if name in VARIABLES else os.environ[name]
 
     with (
-        _without_node_logs(),
+        nullcontext() if has_logs else _silent_nodes(),
+        patch.object(open_table, "logging_to", lambda *_args, **_options: nullcontext()),
         seeded_system(seed),
         patch_in_thread(os.environ, "get", read_variable),
         patch.object(keystore, "VERSION", VERSION),
@@ -85,14 +86,13 @@ def seeded_system(seed: int) -> Iterator[None]:
 
 
 @contextmanager
-def _without_node_logs() -> Iterator[None]:
+def _silent_nodes() -> Iterator[None]:
     """Silence the nodes, which would all share the root logger, and leave that to the plug-ins."""
     with ExitStack() as stack:
         for logger in map(logging.getLogger, ("consensus", "node", "transport", "websockets")):
             stack.callback(logger.setLevel, logger.level)
             logger.setLevel(logging.CRITICAL + 1)
-        with patch.object(open_table, "logging_to", lambda *_args, **_options: nullcontext()):
-            yield
+        yield
 
 
 async def _run_as_worker(

@@ -19,6 +19,7 @@ from unittest.mock import patch
 from typing_extensions import override
 
 from node import system
+from node.recording.log_setup import LOG_FILE
 from node.storage.wal import SECTOR_BYTES
 
 _LOCKED_FILES = (".lock", "-shm", "lobby.txt")
@@ -187,11 +188,14 @@ class FileSystem:
         return entries
 
     def _list(self, directory: Path) -> dict[Path, _Entry]:
-        """Return a directory's present entries. SQLite's log counts as a part of its database."""
+        """Return a directory's present entries. SQLite's log counts as a part of its database.
+
+        The node's log file is left out, because the simulator writes it and no crash may cut it.
+        """
         return {
             path: "directory" if path.is_dir() else self._file_at(path)
             for path in (sorted(directory.iterdir()) if directory.is_dir() else ())
-            if not path.name.endswith((*_LOCKED_FILES, _SQLITE_LOG))
+            if not path.name.endswith((*_LOCKED_FILES, _SQLITE_LOG, LOG_FILE))
         }
 
     def _file_at(self, path: Path) -> _File:

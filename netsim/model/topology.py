@@ -14,7 +14,7 @@ ROUTE_STRETCH = 1.4
 LAST_MILE_US = 4 * US_PER_MS
 EARTH_RADIUS_KM = 6371
 MOVE_INTERVAL_US = 500 * US_PER_MS
-"""The interval at which the positions of moving phones are updated."""
+"""The interval at which the positions of moving nodes are updated."""
 
 CITIES: Mapping[str, tuple[float, float]] = MappingProxyType(
     {
@@ -76,9 +76,9 @@ class DistantNodes:
 
 
 class Room:
-    """A topology of phones in a rectangular room that forward frames for each other.
+    """A topology of nodes in a rectangular room that forward frames for each other.
 
-    Phones within radio range are directly connected. Each phone moves between random waypoints. A
+    Nodes within radio range are directly connected. Each node moves between random waypoints. A
     frame takes the shortest path at the time of sending, and each hop adds the link's latency and
     loss.
     """
@@ -91,7 +91,7 @@ class Room:
         range_m: float,
         speed_mps: float,
     ) -> None:
-        """Place the phones at random positions. Distances are in meters, speed in meters/second."""
+        """Place the nodes at random positions. Distances are in meters, speed in meters/second."""
         self._rng = rng
         self._area, self._range, self._speed = area_m, range_m, speed_mps
         self.positions = [self._random_position() for _ in range(nodes)]
@@ -104,7 +104,7 @@ class Room:
         return self._rng.random() * self._area[0], self._rng.random() * self._area[1]
 
     def route(self, now_us: int, a: int, b: int) -> tuple[int, int]:
-        """Return a delay of 0 and the current number of hops between the phones `a` and `b`."""
+        """Return a delay of 0 and the current number of hops between the nodes `a` and `b`."""
         self._move(now_us)
         return 0, self._hops[a][b]
 
@@ -130,13 +130,13 @@ class Room:
         ]
 
     def pairs(self, now_us: int) -> list[tuple[int, int]]:
-        """Return the pairs of phones that have become connected since the last call."""
+        """Return the pairs of nodes that have become connected since the last call."""
         self._move(now_us)
         pairs, self._new_pairs = self._new_pairs, []
         return pairs
 
     def _count_hops(self) -> list[list[int]]:
-        """Return the shortest hop count between each pair of phones, with 0 for unreachable."""
+        """Return the shortest hop count between each pair of nodes, with 0 for unreachable."""
         places, hops = self.positions, []
         for start in range(len(places)):
             row, reached = [0] * len(places), [start]

@@ -32,7 +32,7 @@ It is enough to sort several million seeds.
 """
 COUNTER_COLUMNS = "name TEXT PRIMARY KEY, count INTEGER"
 _RUN_COLUMNS = (
-    "name TEXT, seed INTEGER, verdict TEXT, digest TEXT, token TEXT, events INTEGER,"
+    "name TEXT, tier TEXT, seed INTEGER, verdict TEXT, digest TEXT, token TEXT, events INTEGER,"
     " sim_seconds REAL, wall_seconds REAL"
 )
 """The SQL columns that summarize a run. Each holds the `Outcome` attribute of the same name."""

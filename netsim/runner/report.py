@@ -57,8 +57,7 @@ def report_on(directory: Path) -> str:
     Raises:
         OperatorError: The directory holds neither, or a report cannot be written.
     """
-    with _reading(directory, "run or sweep"):
-        result = msgspec.json.decode(_read_json(directory / RESULT_FILE), type=dict)
+    result = _read_result(directory)
     if "seeds" not in result:
         return str(write_report(directory))
     with _reading(directory, "sweep of this version of netsim"):
@@ -71,6 +70,23 @@ def report_on(directory: Path) -> str:
         write_report(directory / name)
     write_file(directory / REPORT_FILE, html, replace=True)
     return f"{format_sweep(sweep, directory)}\n\n{directory / REPORT_FILE}"
+
+
+def token_of_run(directory: Path) -> str:
+    """Return the unchecked replay token of a saved run.
+
+    Raises:
+        ReportError: The directory holds a sweep, or nothing that `netsim` has saved.
+    """
+    result = _read_result(directory)
+    if "seeds" in result:
+        raise ReportError(f"{directory} holds a sweep; choose one of its seeds with --seed")
+    return str(result.get("token", ""))
+
+
+def _read_result(directory: Path) -> dict[str, object]:
+    with _reading(directory, "run or sweep"):
+        return msgspec.json.decode(_read_json(directory / RESULT_FILE), type=dict[str, object])
 
 
 def write_report(directory: Path) -> Path:
@@ -124,7 +140,7 @@ def _read_report(directory: Path) -> Report:
     traffic = msgspec.json.decode(
         _read_json(directory / TRAFFIC_FILE), type=dict[int, MessageStatistics]
     )
-    violations, notes = outcome.violations[:TABLES_MAX], [outcome.note] if outcome.note else []
+    violations, notes = outcome.violations[:TABLES_MAX], [outcome.note]
     if omitted := len(outcome.violations[TABLES_MAX:]):
         notes.append(f"Left out: {plural(omitted, 'later violation')}, which {RESULT_FILE} lists.")
     shown = [violation.table for violation in violations] or [min(traffic, default=0)]

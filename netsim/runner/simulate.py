@@ -27,11 +27,6 @@ from netsim.tiers.outcome import FaultRecord, Outcome, Run, TableResult, TablesI
 from node.errors import OperatorError
 from node.system import IS_WINDOWS
 
-REPRODUCIBILITY_NOTE = (
-    "process tier: a seed repeats the same faults at the same times, but not the same "
-    "run; the digest covers only the faults"
-)
-
 
 class RunInterrupt(KeyboardInterrupt):
     """The tester has stopped a run. `outcome` and `run` are what `simulate` had so far."""
@@ -72,7 +67,7 @@ def simulate(
         traced_table: If set, the core tier retains trace events only for this table.
         until_ms: If set, stop at this virtual time. The verdict then cannot be `ok`.
         progress: Called with the elapsed virtual milliseconds, averaged over all tables.
-        directory: Where full nodes store their data. The default is a temporary directory.
+        directory: Where full nodes store their data and logs. The default is a temporary one.
         jobs: Limit on worker processes for a core-tier scenario with several tables.
 
     Returns:
@@ -188,6 +183,7 @@ def merge_results(
     summaries = class_summaries(run.scenario) if violations else {}
     return Outcome(
         name=run.resolved.name,
+        tier=run.scenario.tier,
         seed=run.seed,
         verdict="violated" if violations else "unknown" if missing else "ok",
         digest=digest,
@@ -201,7 +197,7 @@ def merge_results(
         missing=tuple(missing),
         skipped=tuple(_find_unmet(optional, faults)),
         faults=tuple(sorted(faults, key=lambda record: record.start_ms)),
-        note=REPRODUCIBILITY_NOTE if is_process else "",
+        note=run.scenario.tier_note,
         dice=combine_sums(result.dice for result in results),
         interruption=interruption,
     )

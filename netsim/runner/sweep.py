@@ -231,6 +231,8 @@ class Sweep:
         unreached = sorted(n for n in reachable_counters(self.scenario) if not counters.get(n))
         return {
             "name": self.scenario.name,
+            "tier": self.scenario.tier,
+            "note": self.scenario.tier_note,
             "verdict": self.verdict,
             "plugins": [plugin.name for plugin in self.scenario.plugins],
             "planned": self.planned,

@@ -69,6 +69,7 @@ class Summary(Struct):
     """The fields of `Sweep.to_dict` that the report shows."""
 
     name: str
+    note: str
     verdict: Verdict
     plugins: list[Annotated[str, Meta(pattern=rf"\A{NAME_PATTERN}\Z")]]
     planned: int
@@ -106,7 +107,7 @@ class _Finding(NamedTuple):
 
 def format_sweep(sweep: Summary, directory: Path | None) -> str:
     """Return the text of the report. `directory` is None if the sweep could not be saved."""
-    lines = [f"{sweep.name}: {sweep.verdict}{_caveat(sweep)}", f"  {_totals(sweep)}"]
+    lines = [f"{sweep.name}: {sweep.verdict}{_caveat(sweep)}", f"  {_totals(sweep)}", f"  {sweep.note}"]
     for finding in _findings(sweep, directory):
         lines += ("", finding.heading)
         for text, command in finding.items:
@@ -131,7 +132,8 @@ def render_sweep(sweep: Summary, directory: Path, runs: Mapping[str, str]) -> by
         f'<!doctype html><html lang="en"><meta charset="utf-8"><title>{title}: {verdict}</title>',
         f"<style>{read_page_file('css')}</style><main><header>",
         f'<span class="pill {sweep.verdict}">{verdict}{_caveat(sweep)}</span>',
-        f'<div><h1>{title}</h1><div class="dim">{_totals(sweep)}</div></div></header>',
+        f'<div><h1>{title}</h1><div class="dim">{_totals(sweep)}</div>',
+        f'<div class="dim">{escape(sweep.note)}</div></div></header>',
     ]
     for heading, items, is_violation, rule in _findings(sweep, directory):
         style = "card why" if is_violation else "card why inconclusive"

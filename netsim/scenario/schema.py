@@ -135,17 +135,17 @@ class ClocksSection(_Section, frozen=True):
 
 
 class TopologySection(_Section, frozen=True):
-    """The `[topology]` section: one LAN, cities around the world, or phones in a room.
+    """The `[topology]` section: one LAN, cities around the world, or moving nodes in a room.
 
     Attributes:
         kind: On a `lan`, only `[link]` applies. `cities` adds the delay of optical fiber between
-            cities. In a `room`, phones move and forward frames for each other, and each hop adds
+            cities. In a `room`, nodes move and forward frames for each other, and each hop adds
             the latency and loss of `[link]`. Its nodes use the longer timers of Bluetooth links.
             A `room` needs the core tier.
         cities: For `cities`: the cities to which the nodes are assigned round-robin.
         area_m: For `room`: its length and width in meters.
-        range_m: For `room`: the radio range of a phone in meters.
-        speed_mps: For `room`: the speed at which the phones move, in meters per second.
+        range_m: For `room`: the radio range of a node in meters.
+        speed_mps: For `room`: the speed at which the nodes move, in meters per second.
     """
 
     kind: Literal["lan", "cities", "room"] = "lan"
@@ -1147,6 +1147,21 @@ class Scenario(_Section, frozen=True):
     def phone_flood(self) -> PhoneFlood | None:
         """The scenario's `phone-flood` fault, of which it has at most one."""
         return next((fault for fault in self.fault if isinstance(fault, PhoneFlood)), None)
+
+    @property
+    def tier_note(self) -> str:
+        """One line for a result, which names the tier and says what is real in it."""
+        match self.tier:
+            case "core":
+                modeled = "signatures and transports" if self.signatures == "fake" else "transports"
+                return f"core tier: only the replicas run; {modeled} are modeled"
+            case "node":
+                return "node tier: whole programs run; the operating system and phones are modeled"
+            case "process":
+                return (
+                    "process tier: a seed repeats the same faults at the same times, but not the "
+                    "same run; the digest covers only the faults"
+                )
 
     @property
     def heals_at(self) -> Duration:

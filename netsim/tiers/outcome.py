@@ -14,7 +14,7 @@ from netsim.checkers.house_edge import Sums
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.model.determinism import PLUGIN_PREFIX
 from netsim.scenario.resolve import FaultRequest
-from netsim.scenario.schema import Scenario, Verdict
+from netsim.scenario.schema import Scenario, Tier, Verdict
 from node.analysis.event_log import MessageStatistics, TraceEvent
 
 INTERRUPTIONS = (KeyboardInterrupt, BdbQuit)
@@ -158,6 +158,7 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     name: str
+    tier: Tier
     seed: int
     verdict: Verdict
     digest: str
@@ -178,8 +179,8 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     """
     faults: tuple[FaultRecord, ...] = ()
     """The faults and attacks that happened, in the order of their start."""
-    note: str = ""
-    """A caveat about reproducibility; empty if a replay repeats the run exactly."""
+    note: str
+    """Names the tier, and says what it has modeled or cannot repeat."""
     dice: Sums = msgspec.field(default_factory=dict)
     """Roll counts and bet results per Byzantine strategy (see `netsim.checkers.house_edge`)."""
     explanations: Mapping[str, str] = msgspec.field(default_factory=dict)

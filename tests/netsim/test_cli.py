@@ -34,7 +34,7 @@ def test_run_prints_json_with_token_that_replays_it_in_another_process(
     first = json.loads(out)
     assert first["verdict"] == "ok"
     assert first["violations"] == []
-    assert first["seed"] == 7
+    assert (first["seed"], first["tier"]) == (7, "core")
     assert first["events"] > 500
     assert first["sim_seconds"] >= 6
     assert {"digest", "wall_seconds", "token", "run"} <= set(first)
@@ -52,6 +52,9 @@ def test_run_prints_json_with_token_that_replays_it_in_another_process(
     assert code == 0
     assert replayed["same"]
     assert replayed["digest"] == first["digest"]
+    code, out, _ = run_netsim("replay", str(run_dir))
+    assert (code, "the digest matches" in out) == (0, True)
+    assert "core tier: only the replicas run; signatures and transports are modeled" in out
     code, out, _ = run_netsim("replay", first["token"], "--until", "2s", "--node", "1")
     assert code == 2  # stopped early, so the verdict is inconclusive
     assert " 1 boot" in out
@@ -143,7 +146,7 @@ def test_list_command_shows_built_in_scenarios_with_descriptions() -> None:
     names = {row["name"] for row in rows}
     assert {
         "party",
-        "phones",
+        "bluetooth-room",
         "cities",
         "partition",
         "crashes",

@@ -51,7 +51,7 @@ def test_tutorial_finds_shrinks_and_reports_the_planted_bug(
     ok, violated = EXIT_CODES["ok"], EXIT_CODES["violated"]
     assert codes == [ok, violated, violated, violated, ok, ok, ok], outputs
     _, healthy, sweep, shrink, rerun, report, _, _ = outputs
-    assert len(healthy.splitlines()) == 5
+    assert len(healthy.splitlines()) == 6
     assert all(" ms: G5 " in output for output in (sweep, shrink, rerun))
     assert re.findall(r"at \d+ ms: .*", rerun) == re.findall(r"at \d+ ms: .*", shrink)
     assert "inconclusive" not in rerun

@@ -1,7 +1,9 @@
 """A simulated computer of the node tier: it runs the real app on a data directory, and crashes."""
 
+import logging
+import time
 from collections.abc import Awaitable, Callable, Iterator
-from contextlib import contextmanager
+from contextlib import AbstractContextManager, contextmanager
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -24,9 +26,11 @@ from node.errors import NodeEndedError, OperatorError, RemovedError
 from node.group.open_group import Place
 from node.lifecycle.node import AtHome, Hosting, Joining, Node, NodeOptions
 from node.lifecycle.open_table import MakeRuntime
+from node.recording.log_setup import LOG_FILE, handling
 from node.recording.ring_buffer import RING_DIR
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import DataDir
+from node.storage.files import make_directory
 from node.web.state.app_state import AppState
 from node.web.state.feed import TableFeed
 
@@ -157,6 +161,24 @@ class Computer:
     def restart(self) -> None:
         """Start the app again, if it has crashed."""
         self._power.set()
+
+    def logging_to_file(self) -> AbstractContextManager[None]:
+        """Return a context in which the node's log lines go to `node.log` in its data directory.
+
+        The lines have the time of this computer's simulated clock. Unlike a real node's file, this
+        one also covers lobbies, and has every repeat of a line.
+        """
+
+        def stamp_if_own(record: logging.LogRecord) -> bool:
+            is_own = HOST.get(None) == self.index and self.is_running
+            if is_own:
+                record.created = time.time_ns() / 1e9
+            return is_own
+
+        make_directory(self.data_dir.root)
+        handler = logging.FileHandler(self.data_dir.root / LOG_FILE, encoding="utf-8")
+        handler.addFilter(stamp_if_own)
+        return handling(handler, logging.INFO, as_json=False)
 
     @contextmanager
     def atomic_write(self) -> Iterator[None]:

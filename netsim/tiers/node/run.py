@@ -13,7 +13,7 @@ import sys
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from functools import partial
 from hashlib import blake2b
 from itertools import count
@@ -235,9 +235,8 @@ class NodeTierRun(TableRun):
             logger: logging.Logger, message: object, *args: object, **_options: object
         ) -> None:
             caller = sys._getframe(1).f_globals["__name__"]  # noqa: SLF001
-            if caller.startswith(PLUGIN_PREFIX):
-                logger.error(message, *args, exc_info=sys.exception())
-            else:
+            logger.error(message, *args, exc_info=sys.exception())
+            if not caller.startswith(PLUGIN_PREFIX):
                 self._fail(sys.exception() or AssertionError("an exception was logged"))
 
         trio.socket.set_custom_socket_factory(self.network)
@@ -696,11 +695,16 @@ class NodeTierRun(TableRun):
 
 def run_node_table(run: Run, number: int, registry: Registry) -> TableResult:
     """Simulate one group of a run with whole programs, on a clock of its own."""
-    with tempfile.TemporaryDirectory(prefix="netsim-") as temp, deterministic_environment(run.seed):
+    has_logs = run.directory is not None
+    with ExitStack() as stack:
+        temp = stack.enter_context(tempfile.TemporaryDirectory(prefix="netsim-"))
+        stack.enter_context(deterministic_environment(run.seed, has_logs=has_logs))
         root = run.directory or Path(temp)
         table = NodeTierRun(
             run.resolved, run.seed, number, root, run.trace_limit, registry=registry
         )
+        for computer in table.computers if has_logs else ():
+            stack.enter_context(computer.logging_to_file())
 
         async def run_table() -> TableResult:
             with table.interruptible():

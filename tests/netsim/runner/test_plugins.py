@@ -133,7 +133,7 @@ def test_counter_that_stays_zero_is_listed_and_fails_an_expectation(netsim: Nets
     assert code == 0
     assert "never reached: misses\n" in out
     assert (
-        out.splitlines()[2:4] == netsim(f"replay {out.split()[-1]} {options}")[1].splitlines()[2:4]
+        out.splitlines()[3:5] == netsim(f"replay {out.split()[-1]} {options}")[1].splitlines()[3:5]
     )
     Path("short.toml").write_text(text + '["misses"]', "utf-8")
     for command in ("run short.toml --seed 1", "sweep short.toml --seeds 1"):

@@ -121,7 +121,8 @@ def test_report_groups_the_seeds_and_lists_what_none_reached(tmp_path: Path) -> 
     )
     assert "1 seed, such as seed 52: counter crashes" in text
     assert "did not happen:\n  2 seeds, such as seed 53: a crash on node 1" in text
-    assert text.splitlines()[3].startswith("L, violated")
+    assert text.splitlines()[2].startswith("  core tier: ")
+    assert text.splitlines()[4].startswith("L, violated")
     unreached = set(re.findall(r"\w+", text.partition("never reached: ")[2]))
     assert unreached & {"own", "crashes", "rolls", "forks", "guests", "pauses"} == {
         "own",
@@ -180,9 +181,10 @@ def test_builtin_scenarios_can_reach_the_counters_that_they_expect() -> None:
 def test_seed_that_a_saved_sweep_lacks_is_refused(command: str, tmp_path: Path) -> None:
     directory = save_sweep(tmp_path, sweep_of(result(1, "died", token="")), [1])
     for arguments, reason in (
-        ([directory], "choose a seed of that sweep with --seed"),
+        ([directory], "choose one of its seeds with --seed"),
         ([directory, "--seed=1"], "no finished run of seed 1"),
         ([directory, "--seed=2"], "no finished run of seed 2"),
+        ([tmp_path], "does not contain a saved run or sweep"),
         ([tmp_path, "--seed=1"], "does not contain a saved sweep"),
     ):
         refusal = CliRunner().invoke(cli, [command, *map(str, arguments)])

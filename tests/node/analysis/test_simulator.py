@@ -1,10 +1,15 @@
 """`bitcraps log` reads simulated runs."""
 
 import json
+from datetime import datetime
 from pathlib import Path
 
 import pytest
+from click.testing import CliRunner
 
+from netsim.__main__ import cli
+from netsim.model.host import WALL_MS_START
+from node.recording.log_setup import LOG_FILE, parse_line
 from tests.netsim.command import run_netsim
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 
@@ -19,6 +24,30 @@ def test_replay_token_with_record_option_writes_recordings_that_log_can_read(
     code, out, err = run_netsim("replay", token, "--record", str(tmp_path / "nodes"))
     assert code == 0, out + err
     assert log("diff", tmp_path / "nodes" / "node-0", tmp_path / "nodes" / "node-2")[0] == 0
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_recorded_replay_of_whole_nodes_gives_each_its_own_log_in_simulated_time(
+    tmp_path: Path, log: LogCommand
+) -> None:
+    (tmp_path / "crash.toml").write_text(
+        'name = "crash"\ntier = "node"\nduration = "4s"\nnodes.count = 2\n'
+        'fault = [{kind = "crash", at = "2s", for = "1s", nodes = [1]}]\n'
+    )
+    runs, nodes = tmp_path / "runs", tmp_path / "nodes"
+    CliRunner().invoke(cli, ["run", str(tmp_path / "crash.toml"), "--seed=1", f"--runs={runs}"])
+    replay = CliRunner().invoke(cli, ["replay", str(next(runs.iterdir())), f"--record={nodes}"])
+    assert "the digest matches" in replay.stdout
+
+    def seconds_of(event: str, node: int) -> list[int]:
+        lines = (nodes / f"0-{node}" / LOG_FILE).read_text("utf-8").splitlines()
+        times = (str(each["time"]) for each in map(parse_line, lines) if each["event"] == event)
+        return [int(datetime.fromisoformat(t).timestamp()) - WALL_MS_START // 1_000 for t in times]
+
+    assert (seconds_of("start", 0), seconds_of("start", 1)) == ([0], [0, 3])
+    assert 2 not in seconds_of("stop", 1), "a power cut leaves no line"
+    assert "player 1" in log(nodes)[1]
 
 
 @pytest.mark.slow

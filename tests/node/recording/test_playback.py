@@ -14,7 +14,9 @@ from tests.node.recording.harness import RecordedCluster
 
 pytestmark = pytest.mark.simulation
 
-SCENARIOS = {"churn": 12, "crashes": 25, "flood": 4, "phones": 20, "swarm-short": 10, "wipes": 12}
+SCENARIOS = {
+    "bluetooth-room": 20, "churn": 12, "crashes": 25, "flood": 4, "swarm-short": 10, "wipes": 12,
+}  # fmt: skip
 """Virtual seconds to run each scenario. Together they cover restarts, wiped data directories,
 joins, epoch changes, slow links and Byzantine nodes.
 """
