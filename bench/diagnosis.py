@@ -39,7 +39,7 @@ from bench.diagnosis_cases import FAULT_KINDS, FIRST_FAULT_MS_MIN, NOISES, Fault
 from bench.targets import Target, exit_if_missed
 from netsim.model.host import WALL_MS_START
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.analysis.incidents import Kind
 from node.analysis.sources import Recording, find_sources
 from node.analysis.summary import summarize_session, summary_to_dict

@@ -9,6 +9,7 @@ import json
 import sys
 
 from netsim.scenario import schema as s
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
 from netsim.tiers.core.run import CoreTierRun
 
@@ -40,7 +41,7 @@ def main() -> None:
     parser.add_argument("--validators", type=int, default=4, help="f of them cheat")
     parser.add_argument("--seed", type=int, default=1)
     arguments = parser.parse_args()
-    scenario = s.with_table_size(s.parse_scenario(_SCENARIO), arguments.validators)
+    scenario = s.with_table_size(parse_scenario(_SCENARIO), arguments.validators)
     run = CoreTierRun(resolve(scenario, arguments.seed), arguments.seed)
     for until_ms in run.checkpoints(None):
         run.advance(until_ms)

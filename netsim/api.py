@@ -20,7 +20,7 @@ from netsim.cluster.players import Behavior, RandomPlayer
 from netsim.runner import simulate as runner
 from netsim.runner.patcher import Patcher
 from netsim.runner.plugins import attach_plugins
-from netsim.scenario import schema
+from netsim.scenario import parse, schema
 from netsim.scenario.counters import EventCounter
 from netsim.scenario.plugin_file import PluginError, read_plugin
 from netsim.scenario.schema import Scenario, ScenarioError
@@ -60,7 +60,7 @@ def parse_scenario(
     if isinstance(plugins, str):
         raise TypeError(f"plugins must be a list of paths, such as [{plugins!r}]")
     files = [read_plugin(path) for path in plugins]
-    return attach_plugins(schema.parse_scenario(text, source), files, text, source)
+    return attach_plugins(parse.parse_scenario(text, source), files, text, source)
 
 
 def simulate(scenario: Scenario, seed: int) -> Outcome:

@@ -31,8 +31,9 @@ from netsim.cluster.players import Behavior
 from netsim.model.determinism import PLUGIN_PREFIX, NondeterminismError
 from netsim.runner.patcher import Patcher
 from netsim.scenario.counters import COUNTERS, EventCounter
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.plugin_file import PluginError, PluginFile
-from netsim.scenario.schema import Scenario, ScenarioError, parse_scenario
+from netsim.scenario.schema import Scenario, ScenarioError
 from netsim.scenario.targets import EVENTS
 from netsim.scenario.toml_errors import format_error
 from netsim.tiers.outcome import INTERRUPTIONS

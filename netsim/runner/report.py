@@ -20,6 +20,7 @@ from netsim.runner.artifacts import (
 )
 from netsim.runner.sweep_report import VERDICT_TEXTS, Summary, format_sweep, render_sweep
 from netsim.scenario import schema as s
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.replay_token import TOKEN_PATTERN
 from netsim.tiers.outcome import FaultRecord, Outcome, Violation
 from node.analysis.event_log import MessageStatistics, TraceEvent
@@ -136,7 +137,7 @@ def _read_report(directory: Path) -> Report:
     if not TOKEN_PATTERN.fullmatch(outcome.token):  # The report offers it as a shell command.
         raise ValueError(f"{RESULT_FILE} has an invalid replay token")
     with open_regular(directory / SCENARIO_FILE) as file:
-        scenario = s.parse_scenario(decode_text(file.read(s.SCENARIO_CHARS_MAX + 1)))
+        scenario = parse_scenario(decode_text(file.read(s.SCENARIO_CHARS_MAX + 1)))
     traffic = msgspec.json.decode(
         _read_json(directory / TRAFFIC_FILE), type=dict[int, MessageStatistics]
     )

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from netsim.model.distributions import Duration, DurationDistribution
 from netsim.runner.simulate import make_token, simulate
 from netsim.scenario.counters import unused_classes
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import (
     AnyFault,
@@ -23,7 +24,6 @@ from netsim.scenario.schema import (
     LinkSection,
     Scenario,
     ScenarioError,
-    parse_scenario,
     to_dict,
     with_table_size,
 )

@@ -107,7 +107,11 @@ class _Finding(NamedTuple):
 
 def format_sweep(sweep: Summary, directory: Path | None) -> str:
     """Return the text of the report. `directory` is None if the sweep could not be saved."""
-    lines = [f"{sweep.name}: {sweep.verdict}{_caveat(sweep)}", f"  {_totals(sweep)}", f"  {sweep.note}"]
+    lines = [
+        f"{sweep.name}: {sweep.verdict}{_caveat(sweep)}",
+        f"  {_totals(sweep)}",
+        f"  {sweep.note}",
+    ]
     for finding in _findings(sweep, directory):
         lines += ("", finding.heading)
         for text, command in finding.items:

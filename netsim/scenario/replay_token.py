@@ -13,14 +13,9 @@ from collections.abc import Mapping, Sequence
 import msgspec
 from msgspec.structs import replace
 
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.plugin_file import NAME_PATTERN, PluginFile
-from netsim.scenario.schema import (
-    SCENARIO_CHARS_MAX,
-    SEED_MAX,
-    Scenario,
-    ScenarioError,
-    parse_scenario,
-)
+from netsim.scenario.schema import SCENARIO_CHARS_MAX, SEED_MAX, Scenario, ScenarioError
 from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from netsim.scenario.toml_format import format_scenario, scenario_hash
 from node.errors import OperatorError

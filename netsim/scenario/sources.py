@@ -3,7 +3,8 @@
 from importlib import resources
 from pathlib import Path
 
-from netsim.scenario.schema import SCENARIO_CHARS_MAX, Scenario, ScenarioError, parse_scenario
+from netsim.scenario.parse import parse_scenario
+from netsim.scenario.schema import SCENARIO_CHARS_MAX, Scenario, ScenarioError
 from node.text_input import read_text
 
 

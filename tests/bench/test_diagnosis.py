@@ -17,7 +17,7 @@ from bench.diagnosis import (
 )
 from bench.diagnosis_cases import FAULT_KINDS, NOISES, Fault, draw_case
 from netsim.model.host import WALL_MS_START
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.analysis.incidents import Kind
 
 CASES = [(NO_FAULT, 1), ("crash", 2), ("slow-disk+partition", 20)]

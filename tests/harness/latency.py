@@ -10,7 +10,7 @@ import trio.testing
 from typing_extensions import override
 
 from netsim.model.environment import deterministic_environment
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit

@@ -10,7 +10,7 @@ import pytest
 
 from netsim.runner.sweep import Sweep, worker_failure_result
 from netsim.runner.sweep_report import Summary
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from tests.fork_server import run_module
 from tests.hunt import __main__ as hunt
 from tests.netsim.scenarios import LIVENESS_FAILURE_SCENARIO, SHORT_SCENARIO

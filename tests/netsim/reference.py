@@ -25,6 +25,7 @@ from netsim.model.topology import CITIES
 from netsim.scenario import schema as s
 from netsim.scenario.buttons import USUAL_BUTTONS, WHIMS
 from netsim.scenario.counters import COUNTERS
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from netsim.scenario.targets import EVENTS, FRAME_KINDS
@@ -205,7 +206,7 @@ def _tiers_of(tag: str) -> Iterator[str]:
         newcomer = "[nodes]\ncount = 1\nnewcomers = 1"
         for prerequisite in ("", "[relays]\ncount = 1", newcomer, cheater):
             with suppress(s.ScenarioError):
-                s.parse_scenario(text + prerequisite)
+                parse_scenario(text + prerequisite)
                 yield tier
                 break
 

@@ -1,6 +1,7 @@
 """Short scenarios, and the pieces from which tests build their own."""
 
 from netsim.scenario import schema as s
+from netsim.scenario.parse import parse_scenario
 
 LIVENESS_FAILURE_SCENARIO = (
     'name = "stuck"\nduration = "4s"\n[nodes]\ncount = 4\n[liveness]\nwithin = "4s"\nrolls = 999\n'
@@ -24,7 +25,7 @@ NODE_1 = "nodes = [1]\n"
 
 def scenario_of(text: str, tier: str = "core", duration: str = "4s") -> s.Scenario:
     head = f'name = "t"\ntier = "{tier}"\nduration = "{duration}"\n'
-    return s.parse_scenario(f"{head}{text}\n[expect]\nbets = 0\nrolls = 0\n")
+    return parse_scenario(f"{head}{text}\n[expect]\nbets = 0\nrolls = 0\n")
 
 
 def fault(kind: str, keys: str = NODE_1, at: str = "2s", duration: str = "500ms") -> str:

@@ -10,6 +10,7 @@ from netsim.__main__ import cli
 from netsim.runner import shrink
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.toml_format import format_scenario
 from tests.netsim.scenarios import IDLE, NODE_1, fault, scenario_of
 
@@ -114,4 +115,4 @@ def test_shrinker_can_remove_the_only_player_with_a_behavior() -> None:
     workload = f"[workload]\nplayers = {['random'] * 4 + ['spectator']}\n"
     scenario = scenario_of(workload + "[table]\nguests = [0]")
     for smaller in (*shrink._fewer_nodes(scenario), *shrink._fewer_guests(scenario)):
-        assert s.parse_scenario(format_scenario(smaller)).workload.players == ("random",) * 4
+        assert parse_scenario(format_scenario(smaller)).workload.players == ("random",) * 4

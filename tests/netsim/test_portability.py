@@ -9,7 +9,7 @@ import pytest
 from netsim.__main__ import EXIT_USAGE, main
 from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, save_run
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.sources import load_scenario
 from netsim.scenario.toml_format import scenario_hash
 from node.system import IS_WINDOWS

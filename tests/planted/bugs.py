@@ -52,7 +52,8 @@ from netsim.checkers.house_edge import ALL_TABLES, Sums, combine_sums, validate_
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.runner.patcher import Patcher
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import Scenario, parse_scenario
+from netsim.scenario.parse import parse_scenario
+from netsim.scenario.schema import Scenario
 from netsim.scenario.sources import load_scenario
 from node.game import dice
 from node.game.craps import resolution

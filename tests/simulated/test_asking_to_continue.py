@@ -9,7 +9,7 @@ import pytest
 import trio
 
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from netsim.tiers.node.buttons import agree
 from netsim.tiers.node.players import Player
 from node.control.requests import GetView, Submit

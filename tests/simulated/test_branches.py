@@ -6,7 +6,7 @@ import pytest
 import trio
 
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from netsim.tiers.node.party import Press
 from netsim.tiers.node.players import Player
 from node.analysis.event_log import TraceEvent

@@ -4,8 +4,9 @@ import pytest
 
 from consensus.simplex.views import Views
 from netsim.runner.simulate import simulate
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import Scenario, parse_scenario
+from netsim.scenario.schema import Scenario
 from netsim.scenario.sources import load_scenario
 from netsim.tiers.core.run import CoreTierRun
 from node.game.receipts import ReceiptCode

@@ -10,8 +10,8 @@ from trio.testing import MockClock
 
 from netsim.model.environment import deterministic_environment
 from netsim.model.virtual_sockets import HOST, address_of, host_at
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.group import lobby
 from node.network.address_book import AddressBook

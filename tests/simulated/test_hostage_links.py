@@ -9,8 +9,8 @@ import trio
 from trio.testing import MockClock
 
 from netsim.model.environment import deterministic_environment
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.runtime.reporting import diagnose_table
 from node.views.diagnosis import Cause, Diagnosis

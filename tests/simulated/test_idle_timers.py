@@ -9,7 +9,7 @@ from typing_extensions import override
 
 from netsim.model.process import PROCESS
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 

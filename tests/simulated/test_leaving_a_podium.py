@@ -5,7 +5,7 @@ from unittest.mock import patch
 import pytest
 
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from netsim.tiers.node.buttons import LEAVE
 from netsim.tiers.node.party import Press
 from netsim.tiers.node.players import Player

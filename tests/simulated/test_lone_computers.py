@@ -8,8 +8,8 @@ import trio
 from trio.testing import MockClock
 
 from netsim.model.environment import deterministic_environment
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.cli.status import _node_text
 from node.control.requests import GetStatus, GetView

@@ -8,7 +8,7 @@ from consensus.protocol.effects import ActionLogged, BlockLogged, FinalLogged, V
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, SigningFloor
 from netsim.model.host import Disk, DiskError
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 
 SCENARIO_TEMPLATE = """
 name = "astray"

@@ -9,8 +9,9 @@ from trio.testing import MockClock
 from netsim.model.network_model import Links, NetworkModel
 from netsim.model.virtual_sockets import VirtualNetwork
 from netsim.runner.simulate import simulate
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.schema import ScenarioError
 from netsim.scenario.sources import load_scenario
 from netsim.tiers.core.run import CoreTierRun
 from netsim.tiers.network_faults import black_hole_links

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 
 SCENARIO_FILES = sorted((Path(__file__).parent / "regressions").glob("*.toml"))
 

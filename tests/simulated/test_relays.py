@@ -13,8 +13,8 @@ from netsim.checkers.accounting import AccountingChecker
 from netsim.model.broker import BrokerConditions
 from netsim.model.environment import deterministic_environment
 from netsim.runner.simulate import simulate
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.game.operations import CreateSession
 from node.runtime.runtime import ProtocolRuntime

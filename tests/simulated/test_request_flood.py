@@ -7,8 +7,8 @@ import pytest
 import trio
 
 from consensus.protocol.messages import DealMessage, FrameType, frame
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
 from netsim.tiers.core.run import CoreTierRun
 from node.errors import OperatorError
 from node.game.operations import CreateSession

@@ -28,8 +28,8 @@ from netsim.model.distributions import ClockJump, Duration, DurationDistribution
 from netsim.runner.shrink import shrink
 from netsim.runner.simulate import merge_results, simulate
 from netsim.scenario import schema as s
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.core.run import CoreTierRun
 from netsim.tiers.faults import Injection

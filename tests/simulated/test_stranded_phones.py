@@ -8,7 +8,7 @@ import trio
 
 from netsim.model.virtual_sockets import host_at
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from netsim.tiers.node.party import Party
 from netsim.tiers.node.phone import STEADY_SECONDS, MovedError, Phone
 from netsim.tiers.node.run import NodeTierRun

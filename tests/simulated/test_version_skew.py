@@ -13,8 +13,9 @@ from consensus.protocol.messages import FrameType, Header, Proposal, VotePayload
 from netsim import Invariant, TableView
 from netsim.cluster.version_skew import UNKNOWN_FRAME_TYPES, VersionSkew
 from netsim.runner.simulate import simulate
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import ScenarioError, VersionChange, parse_scenario
+from netsim.scenario.schema import ScenarioError, VersionChange
 from netsim.tiers.core.run import CoreTierRun
 from netsim.tiers.registry import Registry
 

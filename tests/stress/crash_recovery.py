@@ -33,7 +33,8 @@ from consensus.protocol.effects import VoteLogged
 from consensus.protocol.messages import Body
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.model.distributions import US_PER_S
-from netsim.scenario.schema import Scenario, parse_scenario
+from netsim.scenario.parse import parse_scenario
+from netsim.scenario.schema import Scenario
 from netsim.tiers.process.run import ManagedNode, ProcessTierRun
 from node.control.control_socket import open_control
 from node.errors import OperatorError

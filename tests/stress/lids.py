@@ -17,8 +17,9 @@ from trio.testing import MockClock
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.model.environment import deterministic_environment
 from netsim.scenario.cheats import FounderCheat
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import Button, parse_scenario
+from netsim.scenario.schema import Button
 from netsim.tiers.node.run import NodeTierRun
 from netsim.tiers.outcome import FaultRecord, TableResult
 from node.analysis.event_log import TraceEvent

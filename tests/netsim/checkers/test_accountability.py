@@ -5,7 +5,7 @@ import pytest
 from netsim.checkers.accountability import OFFENCES, AccountabilityChecker, ExpectedConviction
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.replica.evidence_pool import EvidencePool
 from tests.planted.bugs import search_for_bug
 from tests.planted.declaration import Bug

@@ -4,8 +4,9 @@ import pytest
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import PLAYER_PARAMS, parse_scenario
+from netsim.scenario.schema import PLAYER_PARAMS
 from netsim.tiers.core.run import CoreTierRun
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]

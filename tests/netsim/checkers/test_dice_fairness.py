@@ -14,7 +14,7 @@ from netsim.checkers.dice_fairness import (
 )
 from netsim.runner.simulate import simulate
 from netsim.runner.sweep import Sweep
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from tests.netsim.scenarios import QUICK_SCENARIO
 
 

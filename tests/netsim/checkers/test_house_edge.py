@@ -19,7 +19,7 @@ from netsim.checkers.house_edge import (
 )
 from netsim.runner.simulate import simulate
 from netsim.runner.sweep import Sweep
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from tests.netsim.scenarios import QUICK_SCENARIO
 
 POINTS = (0, 4, 5, 6, 8, 9, 10)

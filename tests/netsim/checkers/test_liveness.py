@@ -16,8 +16,8 @@ from netsim.checkers.liveness import (
 )
 from netsim.runner.patcher import Patcher
 from netsim.runner.simulate import simulate
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
 from netsim.tiers.core.run import CoreTierRun
 from node.game.operations import PlaceBet, Sit
 from node.replica.membership import Membership

@@ -13,7 +13,7 @@ from consensus.protocol.effects import Send
 from netsim.byzantine.consensus_attacks import Adversary
 from netsim.byzantine.memory_flood import JUNK_BUILDERS, MemoryFlooder, junk_frame
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.replica.effects import PeerId
 from node.replica.replica import Replica
 from tests.harness.craps_cluster import CrapsCluster

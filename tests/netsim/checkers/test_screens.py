@@ -15,7 +15,7 @@ from netsim.checkers.screens.page import PageChecker, check_lobby, check_player_
 from netsim.checkers.screens.privacy import check_guests_app, check_guests_page
 from netsim.runner.patcher import Patcher
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from netsim.tiers.node import screens
 from node.web.state.app_state import AppState
 from node.web.state.feed import PageState, PlayersPage

@@ -15,7 +15,7 @@ from consensus.protocol.messages import FrameType, frame
 from netsim.byzantine.consensus_attacks import Adversary, HonestStrategy, flip_bit, send_to_all
 from netsim.cluster.fake_signatures import FakeSignatureScheme, FakeSigningKey
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.analysis.event_log import TraceEvent
 from node.replica.effects import PeerId
 

@@ -21,7 +21,7 @@ import trio.testing
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, NondeterminismError, determinism_guard
 from netsim.model.environment import deterministic_environment
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.game.state import GameState
 from tests.netsim.command import run_netsim
 from tests.netsim.scenarios import QUICK_SCENARIO

@@ -6,8 +6,9 @@ from consensus.crypto.signing import Domain, sign_envelope
 from consensus.protocol.messages import FrameType, frame
 from netsim.model.inbox import Inbox
 from netsim.runner.simulate import simulate
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.schema import ScenarioError
 from netsim.scenario.sources import load_scenario
 from netsim.tiers.core.run import CoreTierRun
 from node.game.operations import Sit

@@ -8,7 +8,7 @@ import pytest
 from netsim.model.distributions import US_PER_S, DurationDistribution
 from netsim.model.network_model import FRAME_OVERHEAD_BYTES, Links, NetworkModel, Rates
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from tests.netsim.networks import make_network
 from transport.link import IDLE_TIMEOUT_SECONDS
 

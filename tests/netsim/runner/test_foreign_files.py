@@ -12,9 +12,10 @@ from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, TRA
 from netsim.runner.report import ReportError, write_report
 from netsim.runner.simulate import simulate
 from netsim.runner.sweep import Sweep, save_sweep
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.replay_token import TokenError, parse_token
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.schema import ScenarioError
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome, Run
 

@@ -11,7 +11,7 @@ import pytest
 
 from netsim.runner import parallel
 from netsim.runner.simulate import merge_results, simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from netsim.tiers.outcome import Outcome, Run, TableResult, Violation
 from tests.netsim.command import run_netsim
 

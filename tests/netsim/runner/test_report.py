@@ -13,7 +13,7 @@ from netsim.checkers.rules import RULES
 from netsim.runner.artifacts import DATABASE_FILE, save_run
 from netsim.runner.report import ReportError, write_report
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.analysis.html_report import MESSAGES_MAX
 from tests.netsim.scenarios import LIVENESS_FAILURE_SCENARIO
 from tests.node.analysis.reports import open_report

@@ -27,7 +27,7 @@ from netsim.runner.sweep import (
     save_sweep,
     worker_failure_result,
 )
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.errors import OperatorError
 from tests.netsim.command import run_netsim
 from tests.netsim.scenarios import LIVENESS_FAILURE_SCENARIO, SHORT_SCENARIO

@@ -20,8 +20,8 @@ from netsim.runner import artifacts
 from netsim.runner.report import ReportError, report_on
 from netsim.runner.sweep import LISTED_MAX, Sweep, save_sweep, worker_failure_result
 from netsim.scenario.counters import COUNTERS
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.reachable import reachable_counters
-from netsim.scenario.schema import parse_scenario
 from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from node.errors import OperatorError
 

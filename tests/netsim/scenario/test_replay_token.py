@@ -5,8 +5,9 @@ import zlib
 
 import pytest
 
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.replay_token import TokenError, encode_scenario, parse_token
-from netsim.scenario.schema import Scenario, parse_scenario
+from netsim.scenario.schema import Scenario
 from netsim.scenario.sources import load_scenario
 from tests.netsim.scenarios import QUICK_SCENARIO
 

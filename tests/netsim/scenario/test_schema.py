@@ -5,8 +5,9 @@ from msgspec.structs import replace
 
 from netsim.model.distributions import DurationDistribution, Window, format_duration, parse_duration
 from netsim.scenario import schema as s
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.schema import ScenarioError
 from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from netsim.scenario.toml_format import format_scenario, scenario_hash
 

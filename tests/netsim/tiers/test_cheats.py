@@ -11,6 +11,7 @@ from netsim.byzantine.scripted import kind_of
 from netsim.runner.plugins import activate_plugins
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
 from netsim.scenario.sources import load_scenario
 from netsim.scenario.toml_format import format_scenario
@@ -41,7 +42,7 @@ class Observed:
 
     def __init__(self, fault: str, rest: str = "", duration: str = "6s") -> None:
         text = f'duration = "{duration}"\n{TABLE}{rest}\n[[fault]]\nat = "1s"\n{fault}'
-        self.run = CoreTierRun(resolve(s.parse_scenario(text), 1), 1)
+        self.run = CoreTierRun(resolve(parse_scenario(text), 1), 1)
         self.frames: list[tuple[int, int, int, bytes]] = []
         self.run.network.on_receive = self._record
 
@@ -164,7 +165,7 @@ def test_only_a_harmful_fault_is_held_and_the_table_is_healed_at_the_limit(
 
 def test_limits_apply_only_during_a_run() -> None:
     real = replica.SNAPSHOT_BLOCKS
-    with activate_plugins(s.parse_scenario('name = "x"\n[limits]\nsnapshot_blocks = 7')):
+    with activate_plugins(parse_scenario('name = "x"\n[limits]\nsnapshot_blocks = 7')):
         assert replica.SNAPSHOT_BLOCKS == 7
     assert real == replica.SNAPSHOT_BLOCKS
 
@@ -181,14 +182,14 @@ def test_limits_apply_only_during_a_run() -> None:
 )
 def test_invalid_cheat_limit_or_hold_is_rejected(text: str, reason: str) -> None:
     with pytest.raises(s.ScenarioError, match=reason):
-        s.parse_scenario(text)
+        parse_scenario(text)
 
 
 @pytest.mark.slow
 def test_resolved_omission_run_survives_its_file_format_with_the_same_digest() -> None:
     """`netsim shrink` and `netsim replay` depend on this."""
     scenario = load_scenario("omission")
-    resolved = s.parse_scenario(format_scenario(resolve(scenario, 5)))
+    resolved = parse_scenario(format_scenario(resolve(scenario, 5)))
     first, second = (simulate(each, 5, until_ms=20_000)[0] for each in (scenario, resolved))
     assert first.counters["cheats"]
     assert first.digest == second.digest

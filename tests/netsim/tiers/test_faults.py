@@ -13,6 +13,7 @@ from netsim.runner.report import _read_report
 from netsim.runner.shrink import shrink
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.core.run import CoreTierRun
@@ -297,7 +298,7 @@ def test_failure_after_an_aimed_fault_shrinks_to_that_fault_and_replays() -> Non
         assert shrunk is not None
         [left] = shrunk.scenario.fault
         assert (left.on, s.role_of(left)) == ("betting_closes", "leader")
-        again, _ = simulate(s.parse_scenario(format_scenario(shrunk.scenario)), shrunk.seed)
+        again, _ = simulate(parse_scenario(format_scenario(shrunk.scenario)), shrunk.seed)
     assert (again.verdict, again.digest) == ("violated", shrunk.outcome.digest)
 
 

@@ -11,7 +11,8 @@ from consensus.crypto.signing import key_id
 from consensus.protocol.effects import Now
 from netsim import api
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.parse import parse_scenario
+from netsim.scenario.schema import ScenarioError
 from netsim.scenario.sources import load_scenario
 from netsim.tiers.node.players import Player
 from netsim.tiers.node.runtime import SimulatedRuntime

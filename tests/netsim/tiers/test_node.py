@@ -15,7 +15,8 @@ from netsim.model.virtual_sockets import VirtualNetwork
 from netsim.runner.artifacts import EVENTS_FILE
 from netsim.runner.report import write_report
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.parse import parse_scenario
+from netsim.scenario.schema import ScenarioError
 from tests.netsim.command import run_netsim
 from tests.netsim.networks import two_host_network
 

@@ -8,8 +8,9 @@ import pytest
 
 from netsim.runner.simulate import simulate
 from netsim.scenario.buttons import WHIMS
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.schema import ScenarioError
 from netsim.scenario.sources import load_scenario
 from netsim.scenario.toml_format import format_scenario
 from node.app.requests import ROUTES

@@ -12,6 +12,7 @@ from consensus.protocol.messages import gossiped_actions
 from netsim.byzantine.phone_flood import AIMED_LEAD_MS, COPIES
 from netsim.checkers import flood
 from netsim.scenario import schema as s
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
 from netsim.scenario.sources import load_scenario
 from netsim.tiers.core.run import CoreTierRun
@@ -44,7 +45,7 @@ phones = [{PHONES}]
 actions = [100]
 tactics = {list(tactics)}
 """
-    return CoreTierRun(resolve(s.parse_scenario(text), 1), 1)
+    return CoreTierRun(resolve(parse_scenario(text), 1), 1)
 
 
 def finish(run: CoreTierRun) -> str:
@@ -152,7 +153,7 @@ table = {rules = ["betting_min_ms=2000", "betting_max_ms=4000"], guests = [0, 0]
 workload = {think = "1500ms"}
 fault = [{kind = "phone-flood", at = "0s", for = "29s", phones = [1], actions = [1]}]
 """
-    assert not finish(CoreTierRun(resolve(s.parse_scenario(text), 1), 1))
+    assert not finish(CoreTierRun(resolve(parse_scenario(text), 1), 1))
 
 
 def test_guests_that_exceed_the_budget_fail(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -21,7 +21,8 @@ from netsim.checkers.store_consistency import StoreChecker, check_summary, verif
 from netsim.model.network_model import Links, NetworkModel, Rates
 from netsim.model.trace import Trace
 from netsim.runner.report import write_report
-from netsim.scenario.schema import ScenarioError, parse_scenario
+from netsim.scenario.parse import parse_scenario
+from netsim.scenario.schema import ScenarioError
 from netsim.tiers.process.proxies import LOOPBACK, Proxies
 from node.results.inspection import read_node_summary
 from node.storage.config import TableDir

@@ -9,7 +9,7 @@ import pytest
 
 from netsim.runner.record import record_table
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.cli.main import run_command
 from node.recording.ring_buffer import RING_DIR, ring_files
 

@@ -14,7 +14,7 @@ import trio
 from trio.testing import MockClock
 
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.analysis.sources import find_sources
 from node.analysis.summary import summarize_recordings
 from node.analysis.traffic import read_traffic

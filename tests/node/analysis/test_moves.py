@@ -7,8 +7,8 @@ import trio
 from trio.testing import MockClock
 
 from netsim.model.environment import deterministic_environment
+from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
-from netsim.scenario.schema import parse_scenario
 from netsim.tiers.node.run import NodeTierRun
 from node.cli.main import run_command
 from node.group.signatures import Signatures

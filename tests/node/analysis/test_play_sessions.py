@@ -12,7 +12,7 @@ from msgspec import to_builtins
 from netsim import api
 from netsim.runner.record import record_table
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.analysis.merge import tail_events
 from node.analysis.recording_report import report_of_recordings
 from node.analysis.sources import find_sources

@@ -10,7 +10,7 @@ import pytest
 from playwright.sync_api import Browser
 
 from netsim.runner.simulate import simulate
-from netsim.scenario.schema import parse_scenario
+from netsim.scenario.parse import parse_scenario
 from node.analysis.event_log import LOST, UNKNOWN, MessageStatistics, TraceEvent
 from node.analysis.html_report import Period, Report, TableReport, render_report
 from node.analysis.recording_report import report_of_recordings
