@@ -3,6 +3,7 @@
 from collections.abc import Collection, Sequence
 
 import msgspec
+from typing_extensions import override
 
 from netsim.checkers.invariants import InvariantViolationError
 from node.replica.genesis import Descriptor
@@ -115,6 +116,19 @@ class Consents:
             return is_invited
         clicks = self._foundings if is_invited else unused
         return is_asked or _covers(clicks, descriptor)
+
+
+class OperatorConsents(Consents):
+    """An unattended server needs a click only to continue a game (PROTOCOL 15.9)."""
+
+    @override
+    def use(
+        self, descriptor: Descriptor, present: Collection[str], *, is_return: bool = False
+    ) -> bool:
+        """Use up the clicks, and return True. The server accepts every offer of its cluster."""
+        super().use(descriptor, present, is_return=is_return)
+        self.may_discard = True
+        return True
 
 
 def _covers(clicks: Sequence[Founding], descriptor: Descriptor) -> bool:

@@ -32,6 +32,8 @@ RULES = {
     "standings": "Nodes at one table reach equal standings, which match the independent ledger.",
     "screen": "What a page states or forecasts matches the ledger, is current, and is no secret.",
     "phone": "A phone is told its true results, and after healing has a seat and can fail over.",
+    "server": "A server keeps its link, ends only abandoned games, and is healthy after healing.",
+    "timer": "After healing, a linked quorum fires each game timer without its lost computers.",
     "conservation": "Chips are neither created nor destroyed.",
     "corruption": "A node closes a link on which a bit was flipped.",
     "cover": "The bank can pay all open bets for the worst possible roll.",

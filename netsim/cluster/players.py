@@ -243,6 +243,21 @@ class CautiousPlayer(RandomPlayer):
         return (PlaceBet(slot, kind, game.numbers[kind][0], game.limits(kind).minimum),)
 
 
+class PassivePlayer(RandomPlayer):
+    """Bets on the field before each roll, and leaves the rolling to the table's timers."""
+
+    @override
+    def next_operations(self, replica: Replica) -> Sequence[AnyOperation]:
+        """Return the operations of a random player, except those that bring a roll forward."""
+        operations = super().next_operations(replica)
+        return [each for each in operations if not isinstance(each, Roll | Ready | PassDice)]
+
+    @override
+    def choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
+        """Return a bet on the field, unless the player has one."""
+        return () if seat.bets else (PlaceBet(slot, _FIELD, 0, 5),)
+
+
 def _point_of(session: GameSession) -> int:
     return session.board[POINT] if session.board else 0
 
@@ -305,6 +320,7 @@ BEHAVIORS: Mapping[str, type[Behavior]] = {
     "random": RandomPlayer,
     "impatient": ImpatientPlayer,
     "cautious": CautiousPlayer,
+    "passive": PassivePlayer,
     "bets-only": BetsOnlyPlayer,
     "spectator": Spectator,
 }

@@ -30,6 +30,7 @@ VARIABLES = {
     upnp.DISABLE_VARIABLE: "1",
     internet.NO_PUBLIC_SERVERS_VARIABLE: "1",
     PAGE_VARIABLE: "",
+    "LANGUAGE": "C",  # Click reads it for a server's command line.
 }
 """The simulated environment. Reading any other variable is nondeterministic."""
 

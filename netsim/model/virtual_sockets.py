@@ -28,7 +28,7 @@ from contextvars import ContextVar
 from functools import partial
 from hashlib import blake2b
 from itertools import count
-from typing import Literal
+from typing import Literal, Self
 from unittest.mock import patch
 
 import trio
@@ -94,6 +94,8 @@ class VirtualNetwork(trio.abc.SocketFactory):
         self.listeners: dict[tuple[int, int], VirtualSocket] = {}
         """The listening TCP sockets, by host and port."""
         self.open: list[VirtualSocket] = []
+        self.unplugged: set[int] = set()
+        """The hosts that have left the network for good. Nothing passes to or from them."""
         self.on_message: Callable[[int], None] = lambda _sender: None
         """Called just before a segment with data leaves one computer for another."""
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
@@ -132,6 +134,8 @@ class VirtualNetwork(trio.abc.SocketFactory):
         self, a: int, b: int, stream: "VirtualSocket", data: bytes, arrive: Callable[[bytes], None]
     ) -> None:
         """Send a segment from host `a` to host `b`, after any waiting segments of its stream."""
+        if a in self.unplugged or b in self.unplugged:
+            return
         self.segments += 1
         self.digest.update(f"{self.now_us} {a} {b} {len(data)} ".encode() + data)
 
@@ -159,6 +163,8 @@ class VirtualNetwork(trio.abc.SocketFactory):
         if to[0] == LOOPBACK:
             source, to = (LOOPBACK, source[1]), (source[0], to[1])
         b = host_at(to[0])
+        if a in self.unplugged or b in self.unplugged:
+            return
         self.digest.update(f"{self.now_us} {a} {b} {len(datagram)} ".encode() + datagram)
         observed = self.routers.translate_outbound(a, source, to)
 
@@ -251,6 +257,16 @@ class VirtualSocket(trio.socket.SocketType):
     type = real.SOCK_STREAM
     family = real.AF_INET
     did_shutdown_SHUT_WR = False  # noqa: N815  (half-closed connections are not simulated)
+
+    @override
+    def __enter__(self) -> Self:
+        """Return the socket, which is closed on exit."""
+        return self
+
+    @override
+    def __exit__(self, *_error: object) -> None:
+        """Close the socket."""
+        self.close()
 
     @override
     def fileno(self) -> int:

@@ -24,6 +24,7 @@ from netsim.scenario.schema import (
     DRAWN_FAULTS_MAX,
     NETWORK_FAULTS,
     NODES_MAX,
+    OWNER_FAULTS,
     PROCESS_DURATION_US_MAX,
     PROCESS_NODES_MAX,
     RULE_SETS_MAX,
@@ -53,6 +54,7 @@ from netsim.scenario.schema import (
     HonestRestore,
     LatencySpike,
     LimitsSection,
+    LostComputer,
     NewMember,
     NodesSection,
     Partition,
@@ -72,15 +74,18 @@ from netsim.scenario.schema import (
     VersionChange,
     Wipe,
     WorkloadSection,
+    as_servers,
     listed_nodes,
     role_of,
+    with_rules,
     with_table_size,
 )
 from netsim.scenario.targets import FRAME_KINDS, NODE_TIER_EVENTS, NODE_TIER_ROLES
 from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.errors import OperatorError
-from node.game.params import GUESTS_MAX, JoinRule
+from node.game.params import GUESTS_MAX, GameParams, JoinRule
 from node.game.registry import validate_params
+from node.group.unattended import has_end
 from node.replica.genesis import MEMBERS_MAX
 from node.storage.toml import parse_toml
 
@@ -172,6 +177,13 @@ def validate_scenario(scenario: Scenario) -> Iterator[tuple[str, str]]:
     for size in dict.fromkeys(scenario.swarm.table_sizes):
         for path, reason in _validate_drawn_size(with_table_size(scenario, size)):
             yield path, f"{reason}, if the swarm draws table size {size}"
+    for size in filter(None, dict.fromkeys(scenario.swarm.server_counts)):
+        servers = as_servers(scenario, size)
+        for rules in product(*map(dict.fromkeys, scenario.swarm.rules)):
+            for path, reason in _validate_table(with_rules(servers, rules)):
+                yield path, f"{reason}, if the swarm draws servers"
+        for path, reason in _validate_drawn_size(servers):
+            yield path, f"{reason}, if the swarm draws {size} servers"
 
 
 def _validate_presence(scenario: Scenario, data: Mapping[str, Any]) -> Iterator[tuple[str, str]]:
@@ -191,6 +203,7 @@ def _validate_table(scenario: Scenario) -> Iterator[tuple[str, str]]:
     except OperatorError as error:
         yield "$.table", str(error)
         return
+    yield from _validate_servers(scenario, params)
     if reason := validate_params(params, scenario.table_size):
         yield "$.table.rules", reason
     if scenario.workload.sessions > params.max_sessions:
@@ -235,6 +248,21 @@ def _validate_drawn_tables(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield f"$.swarm.{key}", reason
 
 
+def _validate_servers(scenario: Scenario, params: GameParams) -> Iterator[tuple[str, str]]:
+    table, path = scenario.table, "$.table.unattended"
+    if not table.unattended:
+        return
+    if table.lobby or not table.guests:
+        yield path, "unattended servers need guests, and open their lobby by themselves"
+    if scenario.relays.count or scenario.link.nat or scenario.link.transport != "tcp":
+        yield path, "unattended servers need TCP links, without relays or NAT"
+    if params.join_rule != JoinRule.CODE or not has_end(params):
+        yield path, "unattended servers need the rule hands or minutes, and no other join_rule"
+    for index, fault in enumerate(scenario.fault):
+        if isinstance(fault, OWNER_FAULTS):
+            yield f"$.fault[{index}].kind", f"a {fault.tag} needs players at the computers"
+
+
 def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
     workload, pace = scenario.workload, scenario.liveness.pace
     if pace is not None and (scenario.tier != "node" or pace.last_us >= scenario.heals_at.us):
@@ -247,6 +275,9 @@ def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield "$.workload.whims", f"{whim!r} is not one of {', '.join(WHIMS)}"
     if workload.whims and {*workload.buttons} != {*get_args(Button)}:
         yield "$.workload.whims", f"whims need the buttons {', '.join(get_args(Button))}"
+    has_losses = any(isinstance(fault, LostComputer) for fault in scenario.fault)
+    if has_losses and not (scenario.table.unattended or {*workload.buttons} == {*get_args(Button)}):
+        yield "$.workload", f"a lost-computer needs the buttons {', '.join(get_args(Button))}"
     count = scenario.player_count
     for name in workload.players[count:]:
         if name not in workload.players[:count]:
@@ -279,7 +310,7 @@ def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
     yield from _validate_faults(scenario)
 
 
-_PARTY_FAULTS = (ClosedLid, PhoneFault, Distraction, GateCrasher, FaultyFounder)
+_PARTY_FAULTS = (ClosedLid, LostComputer, PhoneFault, Distraction, GateCrasher, FaultyFounder)
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
     "node": (
         *NETWORK_FAULTS, Crash, Pause, SlowHost, ClockStep, VersionChange, RelayFault,
@@ -344,6 +375,7 @@ def _tier_needs(scenario: Scenario) -> Iterator[tuple[object, str, str, Sequence
     yield scenario.link.transport == "udp", "link.transport", "transport udp needs", tiers
     yield workload.roll_every.us, "workload.roll_every", "roll_every needs", tiers
     yield scenario.relays.count, "relays.count", "relays need", tiers
+    yield scenario.table.unattended, "table.unattended", "unattended servers need", tiers
     yield scenario.liveness.podiums, "liveness.podiums", "podiums need", tiers
     yield scenario.liveness.restart, "liveness.restart", "restart needs", tiers
 

@@ -19,6 +19,7 @@ def reachable_counters(scenario: s.Scenario) -> set[str]:
     plays = workload.kind == "play" or bool(scenario.operation)
     corrupts = any(getattr(each, "corruption", 0) for each in (scenario.link, *scenario.fault))
     has_guests = scenario.table.guests or any(scenario.swarm.guest_counts)
+    has_servers = scenario.table.unattended or any(scenario.swarm.server_counts)
     rows: tuple[tuple[object, str], ...] = (
         (plays, "bets_settled rolls"),
         (plays and is_core, "dealings refusals reveals_requested"),
@@ -51,6 +52,9 @@ def reachable_counters(scenario: s.Scenario) -> set[str]:
         (workload.whims, " ".join(map(counter_of, (*USUAL_BUTTONS, *workload.whims)))),
         (scenario.liveness.podiums, "finales podiums"),
         (has(s.ClosedLid), "closed_lids"),
+        (has(s.LostComputer), "lost_computers"),
+        (has(s.LostGuest), "lost_guests"),
+        (has(s.LostGuest) and has_servers, "abandonments"),
         (has(s.PhoneOffline), "phone_outages"),
         (has(s.PhoneReload), "phone_reloads"),
         (has(s.GateCrasher), "gate_crashers"),

@@ -33,7 +33,8 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.Removal, s.GameEnd, s.DegradedRelay, s.RelayDown, s.RelayDisconnect, s.FaultyLeader,
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
     s.Meddle, s.Censor, s.FaultyForwarder, s.PhoneFlood, s.ClosedLid, s.PhoneOffline,
-    s.PhoneReload, s.Distraction, s.GateCrasher, s.FaultyFounder, s.FormerHouse,
+    s.PhoneReload, s.Distraction, s.GateCrasher, s.FaultyFounder, s.FormerHouse, s.LostComputer,
+    s.LostGuest,
 )  # fmt: skip
 """Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 
@@ -143,7 +144,7 @@ def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
         return scenario
     if swarm.table_sizes:
         scenario = s.with_table_size(scenario, rng.choice(swarm.table_sizes))
-    scenario = replace(scenario, table=_draw_table(scenario, random.Random(f"swarm {seed} table")))
+    scenario = _draw_table(scenario, seed)
     whims_rng = random.Random(f"swarm {seed} whims")
     whims = tuple(each for each in scenario.workload.whims if whims_rng.random() >= swarm.omit_whim)
     scenario = replace(scenario, workload=replace(scenario.workload, whims=whims))
@@ -187,13 +188,16 @@ def _apply_swarm(scenario: s.Scenario, seed: int) -> s.Scenario:
     return scenario
 
 
-def _draw_table(scenario: s.Scenario, rng: random.Random) -> s.TableSection:
-    swarm, table = scenario.swarm, scenario.table
+def _draw_table(scenario: s.Scenario, seed: int) -> s.Scenario:
+    """Draw the guests, whether the computers are unattended servers, and the rules."""
+    swarm, rng = scenario.swarm, random.Random(f"swarm {seed} table")
     if swarm.guest_counts:
         guests = range(rng.choice(swarm.guest_counts))
         hosts = (rng.choice((0, rng.randrange(scenario.table_size))) for _ in guests)
-        table = replace(table, guests=tuple(hosts))
-    return replace(table, rules=(*table.rules, *map(rng.choice, swarm.rules)))
+        scenario = replace(scenario, table=replace(scenario.table, guests=tuple(hosts)))
+    if count := random.Random(f"swarm {seed} servers").choice(swarm.server_counts or (0,)):
+        scenario = s.as_servers(scenario, count)
+    return s.with_rules(scenario, [*map(rng.choice, swarm.rules)])
 
 
 def _draw_link_settings(

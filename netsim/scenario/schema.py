@@ -209,12 +209,15 @@ class TableSection(_Section, frozen=True):
             and fails over to other nodes. The guests are the next players after those of the nodes.
         lobby: If true, the nodes start at Home instead of at a table. The player of node 0 opens a
             lobby, and the others join it. Node tier only.
+        unattended: If true, the nodes are [unattended servers](../netsim.md#simulate-a-server), and
+            only the guests play. Several nodes form a cluster. Node tier only.
     """
 
     game: str = "craps"
     rules: tuple[str, ...] = ()
     guests: Annotated[tuple[Node, ...], msgspec.Meta(max_length=TABLE_MAX)] = ()
     lobby: bool = False
+    unattended: bool = False
 
 
 class WorkloadSection(_Section, frozen=True):
@@ -506,6 +509,14 @@ class ClosedLid(NodeFault, tag="closed-lid", frozen=True):
     """
 
 
+class LostComputer(NodeFault, tag="lost-computer", frozen=True):
+    """A computer and its player leave without notice, and never come back.
+
+    The fault ignores its duration, and never takes the last computer. In a cluster, it waits until
+    every node has been at a table.
+    """
+
+
 class Distraction(NodeFault, tag="distraction", frozen=True):
     """The player at a computer presses nothing, whatever the screen asks."""
 
@@ -530,6 +541,10 @@ class PhoneOffline(PhoneFault, tag="phone-offline", frozen=True):
 
 class PhoneReload(PhoneFault, tag="phone-reload", frozen=True):
     """A guest closes the page, and opens it again when the fault ends. The phone keeps its key."""
+
+
+class LostGuest(PhoneFault, tag="lost-guest", frozen=True):
+    """A guest leaves without notice, and never comes back. The fault ignores its duration."""
 
 
 class SlowHost(NodeFault, tag="slow-host", frozen=True):
@@ -869,7 +884,7 @@ AnyFault: TypeAlias = (
     | RelayDown | RelayDisconnect | FaultyLeader | FaultyForwarder | Distance | HonestRestore
     | OmitFrames | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor | PhoneFlood
     | ClosedLid | PhoneOffline | PhoneReload | Distraction | GateCrasher | FaultyFounder
-    | FormerHouse
+    | FormerHouse | LostComputer | LostGuest
 )  # fmt: skip
 
 
@@ -969,6 +984,9 @@ class SwarmSection(_Section, frozen=True):
         corruption: The range from which `corruption` under `[link]` is drawn.
         latency: The choices for `latency` under `[link]`.
         table_sizes: The choices for the number of nodes per table.
+        server_counts: The choices for the number of unattended servers that replace the drawn
+            computers. 0 keeps those. Servers get at least one guest, no `join_rule`, and no fault
+            that needs a player at a computer.
         speeds: The choices from which each node draws its entry in `speeds` under `[nodes]`.
         fault_mixes: The choices for the kinds of fault that a seed keeps. An empty choice leaves
             that to `omit_fault`, which must be set.
@@ -992,6 +1010,7 @@ class SwarmSection(_Section, frozen=True):
     corruption: Range = (0.0, 0.0)
     latency: tuple[DurationDistribution, ...] = ()
     table_sizes: tuple[Annotated[int, msgspec.Meta(ge=1, le=TABLE_MAX)], ...] = ()
+    server_counts: tuple[Node, ...] = ()
     speeds: tuple[Speed, ...] = ()
     fault_mixes: tuple[tuple[str, ...], ...] = ()
     byzantine_counts: tuple[FaultyCount, ...] = ()
@@ -1168,6 +1187,24 @@ def with_table_size(scenario: Scenario, size: int) -> Scenario:
     return msgspec.structs.replace(scenario, nodes=nodes)
 
 
+def with_rules(scenario: Scenario, rules: Sequence[str]) -> Scenario:
+    """Return the scenario with further table rules. Unattended servers get no `join_rule`."""
+    table, rules = scenario.table, (*scenario.table.rules, *rules)
+    if table.unattended:
+        rules = tuple(rule for rule in rules if not rule.startswith("join_rule="))
+    return msgspec.structs.replace(scenario, table=msgspec.structs.replace(table, rules=rules))
+
+
+def as_servers(scenario: Scenario, count: int) -> Scenario:
+    """Return the scenario with `count` unattended servers in place of each table's computers."""
+    guests = (0,) * max(len(scenario.table.guests), 1)
+    table = msgspec.structs.replace(scenario.table, unattended=True, lobby=False, guests=guests)
+    faults = tuple(fault for fault in scenario.fault if not isinstance(fault, OWNER_FAULTS))
+    return with_table_size(msgspec.structs.replace(scenario, table=table, fault=faults), count)
+
+
+OWNER_FAULTS = (Distraction, Removal, FaultyFounder)
+"""The faults that need a player at a computer."""
 NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
 
 

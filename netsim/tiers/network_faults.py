@@ -37,7 +37,8 @@ def links_of(
 def build_network_model(run: TableRun, rng: random.Random) -> NetworkModel:
     """Return the network model for all hosts of one table."""
     scenario, hosts = run.scenario, run.scenario.player_count
-    hosts += any(isinstance(fault, s.GateCrasher) for fault in scenario.fault)
+    # Strangers and the load balancer share one further host.
+    hosts += scenario.table.unattended or any(isinstance(f, s.GateCrasher) for f in scenario.fault)
     link, section = scenario.link, scenario.topology
     topology: Cities | Room | None = None
     if section.kind == "cities":

@@ -204,7 +204,8 @@ def _tiers_of(tag: str) -> Iterator[str]:
         text += "loss = 0.1\n" if tag.startswith("degraded-") else ""
         cheater = '[[byzantine]]\nstrategy = "scripted"'
         newcomer = "[nodes]\ncount = 1\nnewcomers = 1"
-        for prerequisite in ("", "[relays]\ncount = 1", newcomer, cheater):
+        buttons = f"[workload]\nbuttons = {[*typing.get_args(s.Button)]}"
+        for prerequisite in ("", "[relays]\ncount = 1", newcomer, cheater, buttons):
             with suppress(s.ScenarioError):
                 parse_scenario(text + prerequisite)
                 yield tier

@@ -88,6 +88,7 @@ from tests.planted import (  # noqa: F401  (they declare bugs)
     party_bugs,
     restart_bugs,
     screen_bugs,
+    server_bugs,
 )
 from tests.planted.declaration import DECLARED_BUGS, Bug, bug
 from tests.planted.group_bugs import GROUP_BUGS, GROUP_SCENARIO

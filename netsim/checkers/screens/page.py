@@ -24,9 +24,9 @@ _MOTIONS = {
 class PageChecker:
     """Checks the pages of one table."""
 
-    def __init__(self, record: TableRecord) -> None:
+    def __init__(self, record: TableRecord, *, is_unattended: bool = False) -> None:
         """Check against `record`, which grows with the table."""
-        self._record = record
+        self._record, self._is_unattended = record, is_unattended
         self._descriptor = encode(record.table.descriptor).hex()
         self._truth = lru_cache(self._compute_truth)
         self._offers = cache(partial(Offers, record))
@@ -60,6 +60,7 @@ class PageChecker:
         _check_motions(view, truth)
         _check_players(state, truth)
         _check_notices(view, truth)
+        expect("whether there is one operator", view["has_one_operator"], self._is_unattended)
         _check_service(state, truth)
         expect_fields("the table", state, {"host": host, "descriptor": self._descriptor})
         expect_fields("the table", state, truth.page)
@@ -149,7 +150,6 @@ def _check_notices(view: Json, truth: Truth) -> None:
         require(f" {stack:,}." in view["welcome_text"], "a welcome with another stack")
     is_finished = view.get("match") and view["match"]["is_over"]
     require(is_finished or not view["is_disputed"], "a dispute over an unfinished match")
-    require(not view["has_one_operator"], "one operator, although each node has its own owner")
     voters = {player["name"] for player in truth.players if player["votes"]}
     require(voters.issuperset(view["offline"]), "an offline validator that is no validator")
     shortfall = 2 * len(voters) // 3 + 1 - len(voters) + len(view["offline"])

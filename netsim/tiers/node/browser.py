@@ -42,7 +42,8 @@ class LiveSocket:
 
     def __init__(self, browser: "Browser", stream: trio.SocketStream, address: str) -> None:
         """Use a new connection of `browser`."""
-        self._browser, self._stream, self._protocol = browser, stream, LiveProtocol(address)
+        self._browser, self._stream = browser, stream
+        self._protocol = LiveProtocol(address, headers=browser.headers.items())
         self._sending = trio.StrictFIFOLock()
         self._unread: Iterator[Json] = iter(())
         self._ids = count(1)
@@ -110,6 +111,7 @@ class Browser:
     Attributes:
         received: The bytes of all responses and messages, with their headers.
         sockets_ended: How many live sockets have ended.
+        headers: Further headers of each API request and each live socket.
     """
 
     def __init__(
@@ -122,8 +124,17 @@ class Browser:
         self.received = 0
         self.sockets_ended = 0
         self._source, self._keeps_alive = source, keeps_alive
-        self._headers = [("Authorization", f"Bearer {token}")] if token else []
+        self._token = [("Authorization", f"Bearer {token}")] if token else []
+        self.headers: dict[str, str] = {}
         self._idle = defaultdict[str, list[trio.SocketStream]](list)
+
+    def node_behind(self, address: str) -> str:
+        """Return the `host:port` of the server that answers this browser at `address`."""
+        return address
+
+    async def _connect(self, address: str) -> trio.SocketStream:
+        server = parse_address(self.node_behind(address))
+        return await trio.open_tcp_stream(*server, local_address=self._source)
 
     def close_idle(self) -> None:
         """Close the connections that are kept alive."""
@@ -139,7 +150,7 @@ class Browser:
     async def open_live(self, address: str, hello: Json) -> AsyncIterator[LiveSocket]:
         """Yield a live socket that has sent a `hello` with these fields."""
         try:
-            stream = await trio.open_tcp_stream(*parse_address(address), local_address=self._source)
+            stream = await self._connect(address)
         except OSError:
             raise RefusedError from None
         try:
@@ -151,7 +162,8 @@ class Browser:
 
     async def download(self, address: str, method: str, path: str, body: bytes = b"") -> bytes:
         """Make an API request, and return the body of its response."""
-        headers = [("Host", address), ("Content-Length", str(len(body))), *self._headers]
+        headers = [("Host", address), ("Content-Length", str(len(body))), *self._token]
+        headers += self.headers.items()
         request = h11.Request(method=method, target=f"{API}/{path}", headers=headers)
         return await self._request(address, request, body)
 
@@ -167,9 +179,7 @@ class Browser:
             client, stream = http_connection(h11.CLIENT), idle.pop() if idle else None
             is_reused = stream is not None
             try:
-                stream = stream or await trio.open_tcp_stream(
-                    *parse_address(address), local_address=self._source
-                )
+                stream = stream or await self._connect(address)
                 await stream.send_all(client.send(request) + client.send(h11.Data(body)))
                 return await self._read_response(stream, client)
             except _NETWORK_ERRORS:

@@ -132,6 +132,12 @@ def says_stacks_are_kept(terms: Sequence[Wording]) -> bool:
     return any(Text(code) in terms for code in codes)
 
 
+def warns_of_lost_bets(view: TableView, without: Sequence[str]) -> bool:
+    """Return True if the screen says that continuing `without` some names may lose final bets."""
+    warnings = {"move_may_lose_bets", "move_may_lose_without" if without else ""}
+    return any(text.code in warnings for text in view.next_game.consequences)
+
+
 def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Press:
     """Return the button that agrees to a next table, and leaves out the computers `without`."""
     game = view.next_game
@@ -149,8 +155,7 @@ def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Pres
         request = replace(request, action="new", keep_stacks=keeps)
     continues = can_continue and not game.terms
     label += f" without {', '.join(without)}" if without else ""
-    warnings = {"move_may_lose_bets", "move_may_lose_without" if without else ""}
-    warns = any(text.code in warnings for text in game.consequences)
+    warns = warns_of_lost_bets(view, without)
     keeps_stacks = request.keep_stacks or says_stacks_are_kept(game.terms)
     click = Founding(game.computers, without, continues, game.phones, warns, keeps_stacks)
     return Press(button, label, request, founds=click, variants=variants)

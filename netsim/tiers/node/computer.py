@@ -2,10 +2,15 @@
 
 import logging
 import time
-from collections.abc import Awaitable, Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
+from contextlib import (
+    AbstractAsyncContextManager,
+    AbstractContextManager,
+    asynccontextmanager,
+    contextmanager,
+)
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, NamedTuple, TypeVar
 
 import segno  # noqa: F401  (its import reads the environment, which a running simulation forbids)
 import trio
@@ -19,7 +24,7 @@ from netsim.model.file_system import FILE_SYSTEM, FileSystem
 from netsim.model.process import PROCESS, Process
 from netsim.model.virtual_sockets import HOST, VirtualNetwork
 from netsim.tiers.node.pace import Wait
-from node.app.home import Home
+from node.app.page import OwnerPage
 from node.app.servers import Servers
 from node.control.api import Handled
 from node.errors import NodeEndedError, OperatorError, RemovedError
@@ -37,6 +42,13 @@ from node.web.state.feed import TableFeed
 Reply = TypeVar("Reply")
 
 
+class App(NamedTuple):
+    """A running program: its node, and the page of its owner."""
+
+    node: Node
+    page: OwnerPage
+
+
 class Computer:
     """One host that runs the app, and what it keeps across crashes.
 
@@ -50,6 +62,7 @@ class Computer:
         waits: When its player has waited for the result of an action or a roll.
         boots: How often the app has started.
         is_running: True from the start of the app until its crash.
+        is_lost: True once it has gone for good.
         crash_points: Called wherever a crash can interrupt the app between its writes.
     """
 
@@ -65,10 +78,10 @@ class Computer:
         self.founder: FounderAttack | None = None
         self.waits: list[Wait] = []
         self.boots = 0
-        self.is_running = False
+        self.is_running = self.is_lost = False
         self.crash_points: list[Callable[[], None]] = []
         self._network = network
-        self._app: tuple[Node, Home] | None = None
+        self._app: App | None = None
         self._scope = trio.CancelScope()
         self._disk = FileSystem(root, f"disk {label} {index}", self._reach_crash_point)
         self._is_in_atomic_write = False
@@ -77,23 +90,23 @@ class Computer:
     @property
     def screen(self) -> AppState | None:
         """The screen that the app shows, or None if it is not running."""
-        return None if self._app is None else self._app[1].state.value
+        return None if self._app is None else self._app.page.state.value
 
     @property
     def runtime(self) -> ProtocolRuntime | None:
         """The event loop of the table at which the node is now, for checks and faults."""
-        table = None if self._app is None else self._app[0].table
+        table = None if self._app is None else self._app.node.table
         return None if table is None else table.runtime
 
     @property
     def feed(self) -> TableFeed | None:
         """The source of the app's pages, or None if it is not running."""
-        return None if self._app is None else self._app[1].shown.feed
+        return None if self._app is None else self._app.page.shown.feed
 
     @property
     def place(self) -> Place | None:
         """The node's lobby or table, for checks. It is None once the node has its next table."""
-        place = None if self._app is None else self._app[0].current_place
+        place = None if self._app is None else self._app.node.current_place
         return place if place is not None and place.next_table is None else None
 
     async def call(self, request: Handled[Any, Reply]) -> Reply:
@@ -102,7 +115,7 @@ class Computer:
             raise NodeEndedError
         app, token = self._app, FILE_SYSTEM.set(self._disk)
         try:
-            reply = await request.handle(app[1].caller())
+            reply = await request.handle(app.page.caller())
         finally:
             FILE_SYSTEM.reset(token)
         if self._app is not app:  # It has crashed before it could answer.
@@ -111,12 +124,11 @@ class Computer:
 
     async def run(
         self,
-        options: NodeOptions,
-        make_runtime: MakeRuntime,
+        program: Callable[[], AbstractAsyncContextManager[App]],
         on_boot: Callable[[], None],
         play: Callable[[], Awaitable[None]],
     ) -> None:
-        """Run the app until cancelled, and start it again after each `crash` and `restart`.
+        """Run `program` until cancelled, and start it again after each `crash` and `restart`.
 
         `play` runs beside the app, and shares its suspensions and crashes. If it returns, the app
         ends in order and starts again.
@@ -127,16 +139,13 @@ class Computer:
         HOST.set(self.index)
         PROCESS.set(self.process)
         FILE_SYSTEM.set(self._disk)
-        while True:
+        while not self.is_lost:
             self.boots, self.is_running = self.boots + 1, True
             on_boot()
             with self._disk.mounted(), trio.CancelScope() as self._scope:
-                node = Node(self.data_dir, options, make_runtime=make_runtime)
-                async with node.running() as nursery:
-                    nursery.start_soon(_raise_failures, node)
-                    home = await Servers(node, nursery).start_home(resumes=True)
+                async with program() as app:
                     await trio.lowlevel.checkpoint_if_cancelled()
-                    self._app = node, home
+                    self._app = app
                     await play()
                     self._app = None
             if self.is_running:
@@ -159,7 +168,7 @@ class Computer:
             self._scope.cancel()
 
     def restart(self) -> None:
-        """Start the app again, if it has crashed."""
+        """Start the app again, if it has crashed and the computer is not lost."""
         self._power.set()
 
     def logging_to_file(self) -> AbstractContextManager[None]:
@@ -202,6 +211,17 @@ class Computer:
         """
         if self.is_running and (name := next(self._disk.unsynced(ignored=RING_DIR), None)):
             raise InvariantViolationError(f"durable: node {self.index} has not synced {name}")
+
+
+@asynccontextmanager
+async def running_app(
+    data_dir: DataDir, options: NodeOptions, make_runtime: MakeRuntime
+) -> AsyncIterator[App]:
+    """Run a player's app within this context. Raises the errors that `_raise_failures` does."""
+    node = Node(data_dir, options, make_runtime=make_runtime)
+    async with node.running() as nursery:
+        nursery.start_soon(_raise_failures, node)
+        yield App(node, await Servers(node, nursery).start_home(resumes=True))
 
 
 async def _raise_failures(node: Node) -> None:

@@ -19,7 +19,7 @@ from netsim.tiers.node.live_protocol import RefusedError
 from netsim.tiers.node.party import PATIENCE_SECONDS, Party
 from netsim.tiers.node.phone import MovedError, Phone
 from netsim.tiers.node.players import LOOK_SECONDS, Player
-from netsim.tiers.node.screens import PhoneScreen
+from netsim.tiers.node.screens import PhoneScreen, node_serving
 from netsim.tiers.node.tables import ObservedTable
 from node.game.operations import Sit
 from node.game.params import JoinRule
@@ -94,6 +94,7 @@ class PhoneGuest:
             assert qr_code is not None, "it was awaited"
             await self._is_open.wait_for(bool)
             phone = self.phone = Phone(self._keys, self.name, *qr_code, self._check_state)
+            phone.browser = self._party.new_browser(self.host, qr_code[1])
             phone.codes_used = self._party.codes_used.setdefault(self.name, set())
             async with trio.open_nursery() as nursery:
                 self._page = nursery.cancel_scope
@@ -223,15 +224,20 @@ class PhoneGuest:
         self._page.cancel()
 
     def open_page(self) -> None:
-        """Open the page again."""
-        self._is_open.set(True)
+        """Open the page again, unless the guest has left for good."""
+        self._is_open.set(not self.is_lost)
+
+    @property
+    def is_lost(self) -> bool:
+        """True once the guest has left for good."""
+        return self.host in self._party.lost_guests
 
     @property
     def runtime(self) -> ProtocolRuntime | None:
         """The event loop of the node from which the phone gets its state."""
         if self.phone is None or not self.phone.state:
             return None
-        return self._party.computers[host_at(parse_address(self.phone.server).host)].runtime
+        return self._party.computers[node_serving(self.phone)].runtime
 
     async def _take_turn(self, phone: Phone) -> None:
         tables, runtime = self._party.tables, self.runtime
@@ -338,6 +344,7 @@ async def crash_gate(party: Party, player: Player, seconds: float, rng: random.R
     only_at = runtime.table.chain_id.hex() if runtime and secret == code else ""
     keys = Keys(rng.randbytes(32))
     phone = Phone(keys, name, address, secret, lambda: None)
+    phone.browser = party.new_browser(HOST.get(), secret)
     phone.wants_seat = lambda chain: only_at in {"", chain}
     with trio.move_on_after(seconds if name == "stranger" else min(seconds, IMPOSTOR_SECONDS_MAX)):
         async with trio.open_nursery() as nursery:

@@ -1,6 +1,6 @@
 """A client's end of the live socket (docs/api.md), without I/O."""
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import Any
 
 import msgspec
@@ -33,15 +33,19 @@ class LiveProtocol:
         is_open: True once the node has accepted them.
     """
 
-    def __init__(self, address: str, origin: str = "") -> None:
-        """Prepare a socket to the server at `host:port`."""
+    def __init__(
+        self, address: str, origin: str = "", headers: Iterable[tuple[str, str]] = ()
+    ) -> None:
+        """Prepare a socket to the server at `host:port`. The handshake also has `headers`."""
         self._protocol = ClientProtocol(
             parse_uri(f"ws://{address}{LIVE_PATH}"),
             origin=Origin(origin) if origin else None,
             extensions=[ClientPerMessageDeflateFactory()],
             max_size=None,
         )
-        self.handshake, self.is_open = self._protocol.connect().serialize(), False
+        request = self._protocol.connect()
+        request.headers.update(headers)
+        self.handshake, self.is_open = request.serialize(), False
         self._text = bytearray()
 
     def encode(self, message: Json) -> bytes:

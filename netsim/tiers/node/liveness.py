@@ -6,15 +6,19 @@ Each function returns a violation's message if its condition does not hold yet, 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import permutations
 
+from typing_extensions import override
+
 from consensus.crypto.signing import key_id
 from netsim.checkers.consent import person_of
-from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.invariants import InvariantViolationError, quorum_of
 from netsim.checkers.liveness import have_converged
 from netsim.checkers.standings import CountedGame, check_group, expect
+from netsim.model.host import WALL_MS_START
 from netsim.model.lan import VirtualLan
 from netsim.tiers.node.guests import PhoneGuest
 from netsim.tiers.node.party import Party
 from netsim.tiers.node.players import Player
+from netsim.tiers.node.server import GAMES_KEPT
 from netsim.tiers.node.tables import ObservedTable
 from node.control.requests import GetStandings
 from node.errors import OperatorError
@@ -23,9 +27,15 @@ from node.results.report import UNCOUNTED, StandingsReport
 from node.runtime.runtime import ProtocolRuntime
 from node.web.api.requests import GetReport
 
+TIMER_LATE_MS = 20_000
+"""How long an expired game timer may wait while a quorum is linked.
+
+A table drops a lost validator only after two minutes, and must not stand still until then.
+"""
+
 
 class Recovery:
-    """Follows the nodes from the moment of healing. Nodes that the players removed do not count."""
+    """Follows the nodes from the moment of healing. Lost and removed nodes do not count."""
 
     def __init__(
         self, party: Party, players: Sequence[Player], guests: Sequence[PhoneGuest], lan: VirtualLan
@@ -34,14 +44,24 @@ class Recovery:
         self._party, self._everybody, self._guests, self._lan = party, players, guests, lan
         self._scenario, self._tables = party.scenario, party.tables
         self._earlier_rolls = {table: len(table.roll_heights) for table in party.tables}
+        self._overdue: dict[tuple[ObservedTable, int], int] = {}  # Since when, by final height.
 
     @property
     def _players(self) -> list[Player]:
-        return [each for each in self._everybody if each.computer.name not in self._party.outcasts]
+        expected = self._party.expected_computers
+        return [each for each in self._everybody if each.computer in expected]
+
+    @property
+    def _plays_again(self) -> bool:
+        return "play-again" in self._scenario.workload.buttons
 
     def _is_owed_a_seat(self, guest: PhoneGuest) -> bool:
-        """Return False if the guest or the friend is removed, or was when their table began."""
-        if guest.friend not in self._players or guest.name in self._party.unwelcome:
+        """Return False if the guest or the friend is lost, or was removed for their table."""
+        if (
+            guest.is_lost
+            or guest.friend not in self._players
+            or guest.name in self._party.unwelcome
+        ):
             return False
         runtime = guest.friend.computer.runtime
         is_outcast = guest.name in self._party.outcasts
@@ -56,15 +76,21 @@ class Recovery:
         return parts
 
     def find_problem_in_play(self) -> str:
-        """Check that each node has rolled at a table where it can stay."""
-        scenario = self._scenario
-        if (podiums := sum(t.has_podium for t in self._tables)) < scenario.liveness.podiums:
+        """Check that each node has rolled at a table where it can stay.
+
+        Raises:
+            InvariantViolationError: Nobody fires a timer in place of a lost computer.
+        """
+        if any(computer.is_lost for computer in self._party.computers):
+            self._check_timers()
+        scenario, podiums = self._scenario, sum(table.has_podium for table in self._tables)
+        if self._players and podiums < scenario.liveness.podiums:
             return f"L {podiums} of {scenario.liveness.podiums} matches were played to their end"
         for computer in (player.computer for player in self._players):
             if (runtime := computer.runtime) is None:
                 return f"L node {computer.index} is at no table"
             table, final = self._tables.of(runtime), runtime.replica.final
-            if final.membership.has_ended and "play-again" not in scenario.workload.buttons:
+            if final.membership.has_ended and not self._plays_again:
                 continue
             new_rolls = table.roll_heights[self._earlier_rolls.get(table, 0) :]
             if sum(height <= final.height for height in new_rolls) < scenario.liveness.rolls:
@@ -82,6 +108,31 @@ class Recovery:
                 if guest.refused_at is table and not table.has_ended:
                     return f"phone: {self._tables.hosts.names[guest.host]} cannot bet"
         return next(self._find_needless_splits(), "")
+
+    def _check_timers(self) -> None:
+        now_ms, earlier, self._overdue = self._tables.now_ms(), self._overdue, {}
+        for table, height in self._find_expired_timers():
+            since_ms = self._overdue[table, height] = earlier.get((table, height), now_ms)
+            if now_ms > since_ms + TIMER_LATE_MS:
+                raise InvariantViolationError(
+                    f"timer: table {table.number} has a quorum, but stays at block {height} "
+                    f"although a timer expired {now_ms - since_ms} ms ago"
+                )
+
+    def _find_expired_timers(self) -> Iterator[tuple[ObservedTable, int]]:
+        """Yield the table and height of each validator that has a quorum and an expired timer."""
+        wall_ms = WALL_MS_START + self._tables.now_ms()
+        for table, players in self._parts().items():
+            voting = {
+                table.hosts.index(player.computer.index): runtime
+                for player, runtime in players.items()
+                if _is_voting(runtime)
+            }
+            for runtime in voting.values():
+                final, linked = runtime.replica.final, sum(map(runtime.mesh.is_up, voting))
+                has_quorum = linked >= quorum_of(len(final.membership.validator_slots))
+                if has_quorum and (due := final.next_due()) and due[0] <= wall_ms:
+                    yield table, final.height
 
     def _find_needless_splits(self) -> Iterator[str]:
         """Describe each node that is near a table with which it could unite (PROTOCOL 15.5)."""
@@ -152,6 +203,8 @@ class Recovery:
             return f"has no seat at table {table.number}"
         if guest.phone.has_failed_over:
             return "has not returned to the computer whose code it scanned"
+        if self._scenario.table.unattended:  # The balancer takes the place of fallbacks.
+            return ""
         origin = guest.friend.computer.index
         others = (player.computer for player in parts[table] if player is not guest.friend)
         near = sum(self._lan.is_shared_by(origin, other.index) for other in others)
@@ -164,7 +217,7 @@ class Recovery:
         hosts = [player.computer.index for player in players]
         required = {
             table: max(table.stored_height(host) for host in hosts if host in table.visitors)
-            for table in self._tables
+            for table in self._remembered_tables(players[0])
             if any(self._tables.last_opened.get((host, table.game)) is table for host in hosts)
         }
         totals = []
@@ -195,6 +248,10 @@ class Recovery:
                     f"standings: node {hosts[0]} has {totals[0]}, but node {host} has {totals[-1]}"
                 )
         return ""
+
+    def _remembered_tables(self, player: Player) -> list[ObservedTable]:
+        """Return the tables that the standings of a player's node may count."""
+        return list(self._tables)
 
     def _can_reopen(self, player: Player, heights: Mapping[ObservedTable, int]) -> bool:
         """Return True if the player can continue a match that is finished at a counted height."""
@@ -228,6 +285,70 @@ class Recovery:
         expect("the number of games", len(games), len({table.game for table in heights}))
         check_group(report.history, games)
         return heights
+
+
+class ServerRecovery(Recovery):
+    """Follows the unattended servers of one operator, and the phones that have their link."""
+
+    @property
+    @override
+    def _plays_again(self) -> bool:
+        return True
+
+    @override
+    def _is_owed_a_seat(self, guest: PhoneGuest) -> bool:
+        return not guest.is_lost
+
+    @override
+    def find_problem_in_play(self) -> str:
+        """Check that all nodes play one game, or that they have ended it if no guest is left."""
+        parts = self._parts()
+        if any(map(self._is_owed_a_seat, self._guests)):
+            if problem := super().find_problem_in_play():
+                return problem
+        elif running := [table for table in parts if not table.has_ended]:
+            return f"server: the game at table {running[0].number} goes on without any player"
+        if len(parts) > 1:
+            return f"split: the cluster is at the tables {[table.number for table in parts]}"
+        return ""
+
+    @override
+    def _find_needless_splits(self) -> Iterator[str]:
+        return iter(())
+
+    @override
+    async def find_problem_at_rest(self) -> str:
+        """Also check each node's health, its vote, and the games on its disk."""
+        assert self._party.balancer is not None, "servers have one"
+        # The last node of a cluster cannot know that the others will never come back.
+        is_last = len(self._players) == 1 < len(self._everybody)
+        for computer in (player.computer for player in self._players):
+            if not (is_last or self._party.balancer.is_healthy.get(computer.index)):
+                return f"server: node {computer.index} is not healthy"
+            if (runtime := computer.runtime) is None:
+                continue
+            if not (self._tables.of(runtime).has_ended or _is_voting(runtime)):
+                return f"server: node {computer.index} has no vote"
+            stored = computer.data_dir.table_ids()
+            opened = (table for table in self._tables if computer.index in table.visitors)
+            kept = len({table.game for table in opened if table.table.chain_id in stored})
+            if kept > GAMES_KEPT:
+                return f"server: node {computer.index} keeps {kept} games, not {GAMES_KEPT}"
+        return await super().find_problem_at_rest()
+
+    @override
+    def _remembered_tables(self, player: Player) -> list[ObservedTable]:
+        runtime = player.computer.runtime
+        return [
+            each for each in self._tables if runtime and each.game == self._tables.of(runtime).game
+        ]
+
+
+def _is_voting(runtime: ProtocolRuntime) -> bool:
+    """Return True if a node is a validator of a running game, and has not stopped voting."""
+    membership = runtime.replica.final.membership
+    is_validator = runtime.replica.player in membership.validator_slots
+    return is_validator and not (membership.has_ended or runtime.is_suspended)
 
 
 def keeps_out(runtime: ProtocolRuntime, identity: bytes) -> bool:

@@ -15,11 +15,14 @@ from netsim.model.distributions import US_PER_S
 from netsim.model.process import true_time
 from netsim.scenario import schema as s
 from netsim.scenario.buttons import counter_of
+from netsim.tiers.node.balancer import Balancer, OutsideBrowser
+from netsim.tiers.node.browser import Browser
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.tables import ObservedTable, ObservedTables
 from node.control.api import Handled
 from node.game import operations as game
 from node.replica.mempool import AnyOperation
+from node.watched import Watched
 
 PATIENCE_SECONDS = 20
 """How long a person waits for others to arrive or agree, before going on without them."""
@@ -67,8 +70,12 @@ class Party:
 
     Attributes:
         cuts: Returns the pairs of hosts between which the network is cut now.
+        balancer: The load balancer, if the computers are unattended servers.
+        public_link: The address and the secret in such servers' link, once one has printed it.
+        cluster_invite: The invite that the host of their cluster has printed first, or "".
         links: The latest invite on each computer's screen, by node number.
         codes_used: The secrets with which each guest has asked for a seat, by nickname.
+        lost_guests: The host numbers of the guests who have left for good.
         is_playing: False once the players should stop betting, so that the table becomes idle.
         is_healed: True once the faults have ended. The people then only want to play together.
         ending: The tables whose game the players want to end.
@@ -81,8 +88,12 @@ class Party:
     tables: ObservedTables
     computers: Sequence[Computer]
     cuts: Callable[[], Sequence[tuple[int, int]]]
+    balancer: Balancer | None = None
+    public_link: Watched[tuple[str, str] | None] = field(default_factory=lambda: Watched(None))
+    cluster_invite: Watched[str] = field(default_factory=lambda: Watched(""))
     links: dict[int, str] = field(default_factory=dict)
     codes_used: dict[str, set[str]] = field(default_factory=dict)
+    lost_guests: set[int] = field(default_factory=set)
     is_playing: bool = True
     is_healed: bool = False
     ending: list[ObservedTable] = field(default_factory=list)
@@ -95,6 +106,20 @@ class Party:
     def whims(self) -> Sequence[str]:
         """The buttons that people may now press for no reason."""
         return () if self.is_healed else self.scenario.workload.whims
+
+    @property
+    def expected_computers(self) -> list[Computer]:
+        """The computers that are not lost, and whose players have never been unwelcome."""
+        return [each for each in self.computers if not (each.is_lost or each.name in self.outcasts)]
+
+    def is_out_of_reach(self, host: int) -> bool:
+        """Return True for a lost computer, a lost guest, or a guest whose friend is lost."""
+        computer_of = (*range(len(self.computers)), *self.scenario.table.guests)
+        return host in self.lost_guests or self.computers[computer_of[host]].is_lost
+
+    def new_browser(self, host: int, code: str) -> Browser:
+        """Return a browser for the phone `host`, which has a link with the secret `code`."""
+        return Browser() if self.balancer is None else OutsideBrowser(self.balancer, host, code)
 
     def has_whim(self, button: str, probability: float, rng: random.Random) -> bool:
         """Draw whether a person who sees `button` presses it for no reason."""

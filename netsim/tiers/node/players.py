@@ -6,7 +6,7 @@ Their bets come from a `Behavior`, which reads the replica of the node that they
 import itertools
 import math
 from collections.abc import Callable, Sequence
-from contextlib import suppress
+from contextlib import AbstractAsyncContextManager, suppress
 
 import trio
 
@@ -15,15 +15,18 @@ from netsim.checkers.decisions import Decision, Fact
 from netsim.cluster.players import Behavior, PacedPlayer
 from netsim.model.distributions import US_PER_S
 from netsim.tiers.node import buttons
-from netsim.tiers.node.computer import Computer
+from netsim.tiers.node.computer import App, Computer, running_app
 from netsim.tiers.node.decided import SETTLE_SECONDS, DecisionWatch
 from netsim.tiers.node.party import PATIENCE_SECONDS, Party, Press
 from node.app import requests as app
 from node.control import requests as control
 from node.errors import NodeEndedError, OperatorError
+from node.lifecycle.node import NodeOptions
+from node.lifecycle.open_table import MakeRuntime
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.results.report import StandingsReport
+from node.storage.internet import InternetOptions
 from node.texts import Text
 from node.views.lobby import JoinRequestView
 from node.views.table import TableView
@@ -56,6 +59,16 @@ class Player:
         self._watch = DecisionWatch(party, computer)
         self._waiting: tuple[object, float] = None, 0.0  # For what, and since when.
         self._has_left = self._has_declined_offer = False
+
+    async def set_up(self) -> None:
+        """Prepare the computer for the first start of its program. An app needs nothing."""
+
+    def program(
+        self, internet: InternetOptions, make_runtime: MakeRuntime
+    ) -> AbstractAsyncContextManager[App]:
+        """Return a context in which the app runs."""
+        options = NodeOptions(has_home=True, internet=internet)
+        return running_app(self.computer.data_dir, options, make_runtime)
 
     async def run(self) -> None:
         """Play while the computer's app runs, until cancelled or until the player quits it."""
@@ -144,8 +157,12 @@ class Player:
         """The owner of a computer that is used as the table plays only if nobody else does."""
         party, runtime = self._party, self.computer.runtime
         if runtime is not None and self._screen.is_table:
-            members = runtime.replica.final.membership.members
-            if not party.is_healed or sum(not member.removed for member in members) > 1:
+            members, hosts = (
+                runtime.replica.final.membership.members,
+                party.tables.of(runtime).hosts,
+            )
+            seated = (hosts[slot] for slot, member in enumerate(members) if not member.removed)
+            if not party.is_healed or sum(not party.is_out_of_reach(host) for host in seated) > 1:
                 return False
         return party.is_playing and not party.is_distracted(self.computer.index)
 
@@ -268,7 +285,7 @@ class Player:
             if screen.error == Text("link_to_left_table") and friend.runtime is not None:
                 party.ending.append(party.tables.of(friend.runtime))  # As the error suggests.
             return self._join("join", friend.name, app.JoinTable(name, party.links[friend.index]))
-        hosts = (each.name for each in party.computers if each.name not in party.outcasts)
+        hosts = (each.name for each in party.expected_computers)
         wants_game = group is None or "play-again" in self._scenario.workload.buttons
         if wants_game and name == next(hosts, None):
             return buttons.new_table(self._scenario, name, "" if group is None else group.id)

@@ -13,7 +13,7 @@ import sys
 import tempfile
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
-from contextlib import ExitStack, contextmanager
+from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from hashlib import blake2b
 from itertools import count
@@ -30,7 +30,7 @@ from consensus.protocol.effects import Send
 from netsim.byzantine.faulty_forwarder import ForwarderAttack
 from netsim.byzantine.faulty_founder import FounderAttack, cheating_founders
 from netsim.byzantine.faulty_leader import LeaderAttack
-from netsim.checkers.consent import Consents, Founding
+from netsim.checkers.consent import Consents, Founding, OperatorConsents
 from netsim.checkers.custom import TICK_MS
 from netsim.checkers.decisions import Decision, Decisions, Fact
 from netsim.checkers.invariants import InvariantViolationError
@@ -55,23 +55,24 @@ from netsim.tiers.faults import (
     node_of,
 )
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
+from netsim.tiers.node.balancer import Balancer
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.group_messages import GroupMessages
 from netsim.tiers.node.guests import PhoneGuest, crash_gate
-from netsim.tiers.node.liveness import Recovery, keeps_out
+from netsim.tiers.node.liveness import Recovery, ServerRecovery, keeps_out
 from netsim.tiers.node.pace import check_pace
 from netsim.tiers.node.party import Party
 from netsim.tiers.node.players import Player
 from netsim.tiers.node.relays import Relays
 from netsim.tiers.node.runtime import SimulatedRuntime
 from netsim.tiers.node.screens import OwnerScreen
+from netsim.tiers.node.server import Operator, Visitor, simulated_commands
 from netsim.tiers.node.tables import Hosts, ObservedTable, ObservedTables
 from netsim.tiers.outcome import Run, TableResult
 from netsim.tiers.registry import Registry
 from netsim.tiers.table_run import TableRun
 from node.game.params import encode_params
 from node.group.stored_tables import store_new_table
-from node.lifecycle.node import NodeOptions
 from node.replica.effects import PeerId
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.app_settings import update_app_settings
@@ -130,13 +131,15 @@ class NodeTierRun(TableRun):
         self._scope = trio.CancelScope()
         self.tables = ObservedTables(self, self._describe_hosts(names), self._fail)
         party = self.party = Party(
-            scenario=scenario, tables=self.tables, computers=self.computers, cuts=self._model.cuts
-        )
+            scenario=scenario, tables=self.tables, computers=self.computers, cuts=self._model.cuts,
+            balancer=Balancer(len(names), n) if scenario.table.unattended else None,
+        )  # fmt: skip
+        owner, guest = (Operator, Visitor) if scenario.table.unattended else (Player, PhoneGuest)
         self._players = [
-            Player(party, node, self._make_behavior(node.index)) for node in self.computers
+            owner(party, node, self._make_behavior(node.index)) for node in self.computers
         ]
         self._guests = [
-            PhoneGuest(party, i, self._keys[i], self._players[node], self._make_behavior(i))
+            guest(party, i, self._keys[i], self._players[node], self._make_behavior(i))
             for i, node in enumerate(scenario.table.guests, n)
         ]
 
@@ -147,10 +150,11 @@ class NodeTierRun(TableRun):
             if isinstance(fault := injection.fault, s.FaultyLeader)
             for index in s.listed_nodes(fault)
         ]
+        consents = OperatorConsents if self.scenario.table.unattended else Consents
         return Hosts(
             names=names,
             numbers={keys.identity.public_key: host for host, keys in enumerate(self._keys)},
-            consents=[Consents(node.name) for node in self.computers],
+            consents=[consents(node.name) for node in self.computers],
             decisions=[Decisions(node.index) for node in self.computers],
             faulty=[index for index, _ in leader_faults],
             # The other faulty leaders sign no vote that can become part of a certificate.
@@ -158,6 +162,7 @@ class NodeTierRun(TableRun):
             params=self.scenario.params,
             runtimes=self.runtimes,
             data_dirs=[node.data_dir for node in self.computers],
+            are_unattended=self.scenario.table.unattended,
         )
 
     def _make_behavior(self, host: int) -> Behavior:
@@ -197,6 +202,8 @@ class NodeTierRun(TableRun):
                         nursery.start_soon(self._run_computer, player)
                     for guest in self._guests:
                         nursery.start_soon(guest.run)
+                    if self.party.balancer is not None:
+                        nursery.start_soon(self.party.balancer.run)
                     with trio.move_on_after(math.inf if until_ms is None else until_ms / 1_000):
                         await self._heal_and_check_liveness()
                         self.is_done = True
@@ -214,7 +221,7 @@ class NodeTierRun(TableRun):
         for node, keys in zip(self.computers, self._keys, strict=False):
             create_keys(node.data_dir.identity, master=keys.master)
             write_config(node.data_dir, node.name)
-        if self.scenario.table.lobby:
+        if self.scenario.table.lobby or self.scenario.table.unattended:
             return
         table = build_signed_table(
             self._keys[:n], encode_params(self.scenario.params), name="simulated", nicknames=names,
@@ -248,6 +255,7 @@ class NodeTierRun(TableRun):
             GroupMessages(self.party).installed(),
             cheating_founders(lambda key: self.computers[self.tables.hosts.numbers[key]].founder),
             self.relays.brokers.installed(),
+            simulated_commands() if self.scenario.table.unattended else nullcontext(),
             # A node only logs a bug in the handler of a request or a link, and keeps running.
             patch.object(logging.Logger, "exception", fail),
         ):
@@ -309,11 +317,14 @@ class NodeTierRun(TableRun):
 
     async def _run_computer(self, player: Player) -> None:
         node, screen = player.computer, OwnerScreen(self.tables, player.computer)
+        is_watched = self.scenario.uses_screens and not self.scenario.table.unattended
+        await player.set_up()
         await node.run(
-            NodeOptions(has_home=True, internet=self.relays.options),
-            partial(SimulatedRuntime, node, self.tables),
+            partial(
+                player.program, self.relays.options, partial(SimulatedRuntime, node, self.tables)
+            ),
             lambda: self.trace.note(self.now_ms(), node.index, "boot"),
-            partial(screen.run_beside, player.run) if self.scenario.uses_screens else player.run,
+            partial(screen.run_beside, player.run) if is_watched else player.run,
         )
 
     # Faults.
@@ -351,11 +362,10 @@ class NodeTierRun(TableRun):
             case s.PhoneFault(guests=tuple(guests)):
                 for guest in (self._guests[index] for index in guests):
                     self._disturb_phone(guest, injection)
+            case s.LostComputer():
+                await self._lose_computers(injection)
             case s.Distraction():
-                for index in nodes:
-                    self.party.distract(index, seconds)
-                    end_us = self.network.now_us + fault.duration.mean_us
-                    self.network.at(end_us, partial(log.stop, log.start(injection, index)))
+                self._distract(injection)
             case s.GateCrasher():
                 await self._crash_gates(injection, seconds)
             case (
@@ -409,11 +419,44 @@ class NodeTierRun(TableRun):
         else:
             self.trace.count("pauses")
 
+    def _distract(self, injection: Injection) -> None:
+        duration_us = injection.fault.duration.mean_us
+        for index in s.listed_nodes(injection.fault):
+            self.party.distract(index, duration_us / 1_000_000)
+            span = self.log.start(injection, index)
+            self.network.at(self.network.now_us + duration_us, partial(self.log.stop, span))
+
+    async def _lose_computers(self, injection: Injection) -> None:
+        """Take computers away for good, but never the last, and none of an incomplete cluster."""
+        while self.scenario.table.unattended and not self._have_all_been_at_a_table():
+            await trio.sleep(POLL_SECONDS)
+            if self.party.is_healed:
+                return
+        for node in (self.computers[index] for index in s.listed_nodes(injection.fault)):
+            if not node.is_lost and sum(not each.is_lost for each in self.computers) > 1:
+                node.is_lost = True
+                self.network.unplugged.add(node.index)
+                self._crash(node)
+                self.log.start(injection, node.index, ends_at=())
+                self.trace.count("lost_computers")
+
+    def _have_all_been_at_a_table(self) -> bool:
+        return len({host for each in self.tables for host in each.visitors}) == len(self.computers)
+
     def _take_offline(self, host: int, until_us: int) -> None:
         self._model.block(links := pairs_of([host], self._model.nodes))
         self.network.at(until_us, partial(self.network.heal_links, links))
 
     def _disturb_phone(self, guest: PhoneGuest, injection: Injection) -> None:
+        if guest.is_lost:
+            return
+        if isinstance(injection.fault, s.LostGuest):
+            self.party.lost_guests.add(guest.host)
+            self.network.unplugged.add(guest.host)
+            guest.close_page()
+            self.log.start(injection, guest.host, ends_at=())
+            self.trace.count("lost_guests")
+            return
         until_us = self.network.now_us + injection.fault.duration.mean_us
         self.network.at(until_us, partial(self.log.stop, self.log.start(injection, guest.host)))
         if isinstance(injection.fault, s.PhoneOffline):
@@ -604,7 +647,8 @@ class NodeTierRun(TableRun):
         active_faults = self._model.describe_faults(self.network.now_us)
         faults_at_heal = f"; healed at {self.now_ms()} ms: {active_faults}" if active_faults else ""
         self._heal()
-        recovery = Recovery(self.party, self._players, self._guests, self._lan)
+        kind = ServerRecovery if self.scenario.table.unattended else Recovery
+        recovery = kind(self.party, self._players, self._guests, self._lan)
         problem, since = await self._recover(recovery), "healing"
         if self.scenario.liveness.restart and not problem:
             await self._restart_all()
@@ -642,7 +686,7 @@ class NodeTierRun(TableRun):
         if "reject-result" in self.scenario.workload.whims:  # Most results arrive after healing.
             for player in self._players:
                 await player.reject_a_result()
-        for node in self.computers:
+        for node in (each for each in self.computers if not each.is_lost):
             self._crash(node)
             node.restart()
 
@@ -689,7 +733,7 @@ class NodeTierRun(TableRun):
         elif (screen := node.screen) is not None:
             place = f"shows {screen.stage} {screen.error or screen.progress}".strip()
         else:
-            place = "down"
+            place = "lost" if node.is_lost else "down"
         return f"node {node.index} {place}"
 
 

@@ -207,7 +207,7 @@ class PhoneScreen(_Screen):
 
     def check(self, phone: Phone) -> None:
         """Check the state that the phone has just received, and trace a change of its place."""
-        tables, state, node = self._tables, phone.state, _node_of(phone)
+        tables, state, node = self._tables, phone.state, node_serving(phone)
         self._check(state, node)
         table = tables.by_chain[bytes.fromhex(state["chain"])].number
         verb = "watches" if state["view"]["me"] < 0 else "plays at"
@@ -219,7 +219,7 @@ class PhoneScreen(_Screen):
         """Run `phone` until cancelled, and check its lobbies, its reports and its page's age."""
 
         def source() -> Computer | None:
-            return self._computers[_node_of(phone)] if phone.document else None
+            return self._computers[node_serving(phone)] if phone.document else None
 
         phone.on_app = self._check_app
         async with trio.open_nursery() as nursery:
@@ -241,5 +241,6 @@ class PhoneScreen(_Screen):
         return msgspec.convert(shown, GameReport)
 
 
-def _node_of(phone: Phone) -> int:
-    return host_at(parse_address(phone.server).host)
+def node_serving(phone: Phone) -> int:
+    """Return the number of the node from which a phone gets its state."""
+    return host_at(parse_address(phone.browser.node_behind(phone.server)).host)

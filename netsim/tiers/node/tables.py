@@ -29,6 +29,7 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Body, FrameType, Header, VoteKind, block_hash
 from consensus.vss.reveal import RevealPayload
+from netsim.checkers.abandonment import AbandonmentChecker
 from netsim.checkers.accounting import AccountingChecker
 from netsim.checkers.blocks import GameBlock
 from netsim.checkers.consent import Consents
@@ -53,7 +54,7 @@ from node.group.desk import verified_applicant
 from node.group.signature_store import load_void_signatures
 from node.replica.effects import BlockExecuted, DiceRevealed, PeerId, ReplicaEffect
 from node.replica.genesis import Descriptor, chain_id_of
-from node.replica.membership import Admit, Remove, request_id
+from node.replica.membership import Admit, EndGame, Remove, request_id
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.replica.state import ChainState
@@ -80,6 +81,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
         params: The rules that the players want.
         runtimes: Returns the event loop of each computer that is at a table, by host number.
         data_dirs: Each computer's data directory.
+        are_unattended: True if the computers are unattended servers.
     """
 
     names: Sequence[str]
@@ -91,6 +93,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     params: GameParams
     runtimes: Callable[[], Mapping[int, ProtocolRuntime]]
     data_dirs: Sequence[DataDir]
+    are_unattended: bool
 
     def is_friend(self, key: str) -> bool:
         """Return True unless this identity key, in hexadecimal, is a stranger's."""
@@ -113,6 +116,7 @@ class ObservedTable:
         heard_ms: By host, when it has received frames from each slot, since it opened the table.
             Its own slot has the time of that opening.
         pipelined_height: That of the highest block that was stored before its parent was final.
+        ended_by: The unattended server at which the operator ends the game, if any.
         has_finale: True once a roll could have ended its match.
         has_podium: True once its match has been played to the end.
     """
@@ -127,6 +131,7 @@ class ObservedTable:
     record: TableRecord
     pages: PageChecker
     monitor: InvariantMonitor
+    abandonment: AbandonmentChecker
     equivocators: list[int]
     hosts: list[int] = field(default_factory=list)
     journals: dict[int, Disk] = field(default_factory=lambda: defaultdict(Disk))
@@ -136,6 +141,7 @@ class ObservedTable:
     roll_heights: list[int] = field(default_factory=list)
     heard_ms: dict[int, dict[int, list[int]]] = field(default_factory=dict)
     pipelined_height: int = 0
+    ended_by: int | None = None
     has_ended: bool = False
     has_finale: bool = False
     has_podium: bool = False
@@ -334,7 +340,8 @@ class ObservedTables:
             ),
             ledger=record.ledger,
             record=record,
-            pages=PageChecker(record),
+            pages=PageChecker(record, is_unattended=self.hosts.are_unattended),
+            abandonment=AbandonmentChecker(self.now_ms()),
             monitor=InvariantMonitor(self._invariants, view),
             equivocators=equivocators,
         )  # fmt: skip
@@ -394,7 +401,7 @@ class ObservedTables:
     def check_stack(self, table: ObservedTable, host: int, stack: int, node: int) -> None:
         """Check the opening stack that `node` proposes for the person at `host` (PROTOCOL 15.1)."""
         earlier = [each for each in self if host in each.hosts and each.game != table.game][::-1]
-        if not table.table.descriptor.keeps_stacks:
+        if self.hosts.are_unattended or not table.table.descriptor.keeps_stacks:
             earlier = []
         is_known = any(self._knows_stack(node, host, each) for each in earlier[:1])
         if stack == params_of(table.table).buy_in and not is_known:
@@ -554,6 +561,16 @@ class NodeObserver:
                 elif isinstance(operation, Remove):
                     name = members[operation.slot].nickname
                     self._tables.hosts.decisions[self._host].check_removal(name)
+                elif isinstance(operation, EndGame) and self._tables.hosts.are_unattended:
+                    self._check_abandoned()
+
+    def _check_abandoned(self) -> None:
+        """Check a server's vote to end the game, unless it follows the operator or another node."""
+        table, final = self._table, self._runtime.replica.final
+        is_seconded = EndGame() in final.membership.open_motions(final.time_ms)
+        if not (is_seconded or table.ended_by == self._host):
+            table.abandonment.check_end(self._host, self._now_ms())
+            self._trace.count("abandonments")
 
     def _check_admission(self, admit: Admit) -> None:
         hosts, membership = self._tables.hosts, self._runtime.replica.final.membership
@@ -572,7 +589,8 @@ class NodeObserver:
                 return  # `crash_gate` checks that the table refuses it.
             decisions.fail("votes to admit a stranger")
         walks_in = applicant.guest and (join in proposed or hosts.params.join_rule == JoinRule.CODE)
-        decisions.check_admission(applicant.nickname, needs_click=not walks_in)
+        needs_click = not (walks_in or hosts.are_unattended)
+        decisions.check_admission(applicant.nickname, needs_click=needs_click)
         if join not in proposed and not admit.replaces:
             newcomer = hosts.numbers[applicant.identity]
             self._tables.check_stack(self._table, newcomer, admit.stack, self._host)
@@ -633,6 +651,8 @@ class NodeObserver:
         table.lineage.blocks.append(GameBlock(header, body, result, validators))
         table.post(table.blocks[-1])
         table.moves.check_blocks()
+        if result.rolls:
+            table.abandonment.on_roll(now_ms)
         if final.height == header.height:
             table.ledger.compare_state(self._slot, final)
             self._trace.note_convictions(now_ms, final.membership)

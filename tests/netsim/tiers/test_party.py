@@ -57,13 +57,18 @@ def test_people_make_every_request_that_is_not_listed_as_left_out() -> None:
 
 def test_seeds_draw_mostly_small_parties_with_every_whim_and_can_be_saved() -> None:
     scenario = load_scenario("party-swarm")
-    parties = [resolve(scenario, seed) for seed in range(150)]
+    drawn = [resolve(scenario, seed) for seed in range(150)]
+    parties = [each for each in drawn if not each.table.unattended]
+    servers = [each for each in drawn if each.table.unattended]
+    assert {each.table_size for each in servers} == {1, 2, 4}
+    for group in parties, servers:
+        assert {"lost-computer", "lost-guest"} <= {f.tag for each in group for f in each.fault}
     sizes = Counter(party.table_size for party in parties)
     assert sorted(sizes) == [1, 2, 3, 4, 5, 6]
     assert {size for size, _ in sizes.most_common(3)} == {1, 2, 3}
     assert {len(party.table.guests) for party in parties} == {0, 1, 2, 3}
     assert {whim for party in parties for whim in party.workload.whims} == WHIMS.keys()
-    for party in parties[:10]:
+    for party in (*parties[:6], *servers[:4]):
         assert parse_scenario(format_scenario(party)) == party == resolve(party, 1)
 
 
@@ -75,6 +80,10 @@ def test_seeds_draw_mostly_small_parties_with_every_whim_and_can_be_saved() -> N
         ('swarm.rules = [["hands=1", "hands=99"]]', "hands"),
         ('swarm = {guest_counts = [0, 1], rules = [["join_rule=0"]]}', "late arrivals"),
         ('fault = [{kind = "phone-reload", at = "1s", guests = [0]}]', "there is no guest 0"),
+        ('fault = [{kind = "lost-computer", at = "1s"}]', "needs the buttons"),
+        ('table = {unattended = true, rules = ["hands=1"]}', "servers need guests"),
+        ("table = {unattended = true, guests = [0]}", "the rule hands or minutes"),
+        ("swarm.server_counts = [0, 4]", "hands or minutes.*if the swarm draws servers"),
     ],
 )
 def test_party_that_cannot_play_is_refused(text: str, message: str) -> None:
@@ -87,7 +96,8 @@ def test_party_that_cannot_play_is_refused(text: str, message: str) -> None:
 def test_party_reaches_a_podium_plays_again_and_repeats_from_its_saved_scenario() -> None:
     scenario = load_scenario("party-swarm")
     parties = ((seed, resolve(scenario, seed)) for seed in range(100))
-    seed, party = next((seed, p) for seed, p in parties if (p.table_size, p.player_count) == (1, 2))
+    small = ((seed, p) for seed, p in parties if (p.table_size, p.player_count) == (1, 2))
+    seed, party = next((seed, p) for seed, p in small if not p.table.unattended)
     outcome, _ = simulate(scenario, seed)
     outcome.assert_ok()
     assert outcome.counters["tables"] > outcome.counters["podiums"] > 0

@@ -1,0 +1,30 @@
+"""Planted bugs that show only at unattended servers, or once a computer is lost for good."""
+
+from typing import Any
+
+from msgspec.structs import replace
+
+from netsim.runner.patcher import Patcher
+from node.group.table_place import TablePlace
+from node.replica.table_timers import TableTimers
+from tests.planted.declaration import bug
+
+
+@bug("no-stand-in", rule="timer", scenario="dropout", seeds=3)
+def _no_stand_in(patcher: Patcher) -> None:
+    """Only the first validator in line fires a game timer."""
+    due_operation = TableTimers.due_operation
+
+    def first_only(self: TableTimers, execution: Any, slot: int | None, *rest: Any) -> Any:
+        operation, final = due_operation(self, execution, slot, *rest), execution.final
+        validators = final.membership.validator_slots
+        return operation if slot == validators[final.height % len(validators)] else None
+
+    patcher.patch(TableTimers, "due_operation", first_only)
+
+
+@bug("others-players-ignored", rule="server", scenario="cluster", seeds=2)
+def _others_players_ignored(patcher: Patcher) -> None:
+    """A node ends a game as abandoned if its players are all at other nodes."""
+    status = TablePlace._cluster_status
+    patcher.patch(TablePlace, "_cluster_status", lambda *args: replace(status(*args), has_player=0))
