@@ -20,6 +20,8 @@ _SPELLING = re.compile(
     "[\u06dd\u0890\u0891\u08e2\u180e\u200c\u200d\U000110bd\U000110cd\U000e0020-\U000e007f]"
 )
 """Matches the format characters that a valid name may have, such as joiners (PROTOCOL 18)."""
+_SECRET = re.compile(r"[A-Za-z0-9_-]{22,}")
+"""Every secret has at least 16 bytes, which are 22 characters in base64url."""
 
 
 class ErrorCode(enum.StrEnum):
@@ -197,6 +199,11 @@ def _is_harmless(char: str) -> bool:
 def printable_line(text: str) -> str:
     """Like `printable`, but also join the lines, so that the text cannot imitate other output."""
     return printable(" ".join(text.split()))
+
+
+def without_secrets(text: str) -> str:
+    """Replace each word that is long enough to be an invite, a code in a link, or a token."""
+    return _SECRET.sub("…", text)
 
 
 @contextmanager

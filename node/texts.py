@@ -6,7 +6,7 @@ catalog, from which the terminal and the logs also take them.
 
 import json
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from importlib import resources
 from typing import TypeAlias
 
@@ -18,6 +18,7 @@ NAMES_OF_A_CROWD = 3
 _CATALOG = resources.files("node") / "web/texts/en.json"
 _ENGLISH: Mapping[str, str] = json.loads(_CATALOG.read_bytes())["node"]
 """Read at import, because pure code formats messages too, and must do no I/O."""
+_PLACEHOLDER = re.compile(r"\{\{(\w+)\}\}")
 _FIRST_WORD = re.compile(r"^(?!Bluetooth)[A-Z][a-z]*\b")
 """Matches a word that has a capital only because it starts the sentence."""
 
@@ -53,6 +54,14 @@ Wording: TypeAlias = Text | str
 def outline_of(code: str) -> str:
     """Return the English message of a code with "…" for its values, or "" if there is none."""
     return re.sub(r"\{\{[^{}]*\}\}", "…", _ENGLISH.get(code) or _ENGLISH.get(f"{code}_other", ""))
+
+
+def split_text(text: Text) -> Iterator[tuple[str, TextValue | None]]:
+    """Yield each piece of the English message with the value after it, or None for the last."""
+    *pieces, last = _PLACEHOLDER.split(_message_of(text))
+    for piece, name in zip(pieces[::2], pieces[1::2], strict=True):
+        yield piece, text.values[name]
+    yield last, None
 
 
 def as_clause(wording: Wording) -> str:
@@ -93,7 +102,7 @@ def _message_of(text: Text) -> str:
 
 
 def _fill(message: str, text: Text) -> str:
-    return re.sub(r"\{\{(\w+)\}\}", lambda found: _in_english(text.values[found[1]]), message)
+    return _PLACEHOLDER.sub(lambda found: _in_english(text.values[found[1]]), message)
 
 
 def _in_english(value: TextValue) -> str:

@@ -34,6 +34,12 @@ SYSTEM_NAMES = {
     "os.fsync", "os.fdatasync", "os.pread", "os.pwrite", "os.replace", "os.rename",
 }  # fmt: skip
 """Tests of the platform, and calls that are missing or weaker on some systems."""
+LOG_METHODS = {"debug", "info", "warning", "error", "exception", "critical", "log"}
+LOG_FIELDS = {
+    "peer": r"(.*\.)?(name|nickname)",
+    "remote": r"(.*\.)?address|Address\(.*|\*split_remote\(.*",
+}
+"""The expressions that a log call may pass for these fields."""
 PURE = (
     "consensus",
     "node/game",
@@ -329,7 +335,42 @@ def check_text(text: str) -> Iterator[str]:
         yield f"line {line}: {match.group()}"
 
 
+def check_log_calls(module: Module) -> Iterator[str]:
+    """`peer=` gets a name and `remote=` an address. A line that is recorded has a constant format.
+
+    A bundle keeps the format of a recorded line, so a name in it would not be removed.
+    """
+    if module.path.parts[0] not in {"node", "transport"}:
+        return
+    for node in module.nodes:
+        match node:
+            case ast.Call(ast.Attribute(ast.Name("log"), method)) if method in LOG_METHODS:
+                message, *arguments = node.args[method == "log" :]
+                if isinstance(message, ast.Constant):
+                    problems = [*_misused_fields(str(message.value), arguments)]
+                else:
+                    is_recorded = method not in {"debug", "info"} or node.keywords
+                    problems = ["the format is not constant"] if is_recorded else []
+                yield from (f"line {node.lineno}: {problem}" for problem in problems)
+            case _:
+                pass
+
+
+def _misused_fields(message: str, arguments: Iterable[ast.expr]) -> Iterator[str]:
+    sources = [
+        source
+        for source in map(ast.unparse, arguments)
+        for _ in range(2 if source.startswith("*split_remote(") else 1)
+    ]
+    for field, source in zip(re.findall(r"(\w*)=?%", message), sources, strict=True):
+        if not re.fullmatch(LOG_FIELDS.get(field, ".*"), source):
+            yield f"{field}= gets {source}"
+    if re.search(r"\b(peer|remote)=(?!%s)", message):
+        yield "peer= and remote= need %s"
+
+
 CHECKS: tuple[Check, ...] = (
+    check_log_calls,
     check_subprocesses,
     check_platform,
     check_test_imports,
@@ -424,6 +465,10 @@ NOT_CODE = '    """A docstring\n    of two lines."""\n\n    # A comment.\n'
     [
         (check_test_imports, "tests/node/test_node.py", "from tests.test_docs import ROOT"),
         (check_test_imports, "tests/node/nodes.py", "from . import test_node"),
+        (check_log_calls, "node/network/mesh.py", "log.info('up peer=%s', peer.index)"),
+        (check_log_calls, "node/network/mesh.py", "log.info('up peer=%d', name)"),
+        (check_log_calls, "transport/link.py", "log.log(10, 'up n=%d remote=%s', 1, link.remote)"),
+        (check_log_calls, "node/group/notices.py", "log.warning(text)"),
         (check_platform, "node/cli/web.py", "is_mac = sys.platform == 'darwin'"),
         (check_platform, "node/storage/wal.py", "from os import fsync"),
         (check_pure, "consensus/simplex/coordinator.py", "import time"),

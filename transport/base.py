@@ -149,7 +149,7 @@ class Carrier(MonitoredPath, Protocol):
 
     @property
     def remote(self) -> str:
-        """The peer's address, for log lines."""
+        """The peer's address, or `THROUGH` and the relay or member that carries the link."""
         ...
 
     async def send_frames(self, frames: Sequence[bytes]) -> None:
@@ -246,6 +246,15 @@ class Address(NamedTuple):
     @override
     def __str__(self) -> str:
         return f"[{self.host}]:{self.port}" if ":" in self.host else f"{self.host}:{self.port}"
+
+
+THROUGH = "through "
+"""The start of `Carrier.remote` if the peer has no address on that path."""
+
+
+def split_remote(remote: str) -> tuple[str | None, str | None]:
+    """Return the log fields `remote` and `via` for a `Carrier.remote`. One of them is None."""
+    return (None, remote.removeprefix(THROUGH)) if remote.startswith(THROUGH) else (remote, None)
 
 
 PACKED_ADDRESS_BYTES = 18

@@ -27,6 +27,7 @@ from transport.base import (
     LinkFault,
     LinkRefused,
     PortClosed,
+    split_remote,
     unpack_address,
 )
 from transport.dns import NameLookupError, look_up
@@ -444,15 +445,25 @@ class LinkListener:
             link = await self._handshake(carrier, host)
             if link is None or not self._make_room_for(link.peer):
                 self._counters.faults[LinkFault.TOO_MANY] += 1
-                log.warning("link refused peer=%s reason=%s", carrier.remote, LinkFault.TOO_MANY)
+                log.warning(
+                    "link refused remote=%s via=%s reason=%s",
+                    *split_remote(carrier.remote),
+                    LinkFault.TOO_MANY,
+                )
             else:
                 await self._run_handler(link, host)
         except* LinkError as errors:
-            log.debug("connection closed peer=%s reason=%s", carrier.remote, errors.exceptions[0])
+            log.debug(
+                "connection closed remote=%s via=%s reason=%s",
+                *split_remote(carrier.remote),
+                errors.exceptions[0],
+            )
         except* Exception:
             # An error in one connection's handler must not stop the node (PROTOCOL 14).
             self._counters.faults[LinkFault.CRASHED] += 1
-            log.exception("connection handler failed peer=%s", carrier.remote)
+            log.exception(
+                "connection handler failed remote=%s via=%s", *split_remote(carrier.remote)
+            )
         finally:
             await carrier.aclose()
 

@@ -23,6 +23,7 @@ from transport.base import (
     LinkFault,
     LinkRefused,
     PathInfo,
+    split_remote,
 )
 from transport.delay_meter import TIMING, DelayMeter
 from transport.framing import FrameReader, join_frames
@@ -143,16 +144,17 @@ async def open_link(
     else:
         counters.opened += 1
         return Link(carrier, handshake, hello, counters, started_at)
-    await _close_carrier(carrier, counters, "link refused peer=%s reason=%s", refusal)
+    level = _log_level(refusal)
+    log.log(
+        level, "link refused remote=%s via=%s reason=%s", *split_remote(carrier.remote), refusal
+    )
+    counters.faults[refusal.fault] += 1
+    await carrier.aclose()
     raise refusal
 
 
-async def _close_carrier(carrier: Carrier, counters: Counters, line: str, error: LinkError) -> None:
-    """Count `error`, log `line` with the peer and the error, and close `carrier`."""
-    counters.faults[error.fault] += 1
-    level = logging.INFO if error.fault in _EXPECTED_FAULTS else logging.WARNING
-    log.log(level, line, carrier.remote, error)
-    await carrier.aclose()
+def _log_level(error: LinkError) -> int:
+    return logging.INFO if error.fault in _EXPECTED_FAULTS else logging.WARNING
 
 
 async def _run_handshake(
@@ -482,8 +484,12 @@ class Link:
         """Close the link if it is still open, and return the reason for the first close."""
         if self._close_reason is None:
             self._close_reason = reason
-            line = "link ended peer=%s reason=%s"
-            await _close_carrier(self._carrier, self._counters, line, reason)
+            level = _log_level(reason)
+            log.log(
+                level, "link ended remote=%s via=%s reason=%s", *split_remote(self.remote), reason
+            )
+            self._counters.faults[reason.fault] += 1
+            await self._carrier.aclose()
         return LinkClosed(self._close_reason.fault, self._close_reason.detail)
 
 

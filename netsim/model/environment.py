@@ -17,6 +17,7 @@ from netsim.model.host import WALL_MS_START
 from netsim.model.process import PROCESS, process_time, true_time
 from node.lifecycle import open_table
 from node.network import upnp
+from node.recording import quotes
 from node.replica.genesis import RULES_VERSION
 from node.storage import files, internet, keystore
 from node.web.state import feed
@@ -55,6 +56,8 @@ def deterministic_environment(seed: int, *, has_logs: bool = False) -> Iterator[
         patch_in_thread(os.environ, "get", read_variable),
         patch.object(keystore, "VERSION", VERSION),
         patch.object(feed, "id", id, create=True),  # It is only the key of a cache there.
+        # Quotes in a recording would make the order of tasks depend on whether the nodes log.
+        patch.object(quotes, "LOGGERS", ()),
         determinism_guard(FORBIDDEN_IN_NODE_TIER),
     ):
         yield

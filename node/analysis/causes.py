@@ -3,6 +3,9 @@
 One fault has several symptoms: a slow node's frames also arrive with gaps, and a node that is down
 also misses its views. Each detector therefore discounts what a more direct one accounts for. A
 stall that no incident accounts for becomes an incident of unknown cause.
+
+What the nodes have logged outranks an inference. If it explains the same symptoms, the inferred
+cause is only called possible, or is left out.
 """
 
 from bisect import bisect_left, bisect_right
@@ -14,11 +17,12 @@ from msgspec.structs import replace
 
 from consensus.protocol.messages import VoteKind
 from node.analysis.clock_skew import find_clock_skew
-from node.analysis.computer_faults import find_errors, find_network_changes
+from node.analysis.computer_faults import find_network_changes, find_recording_failures
 from node.analysis.incidents import CONNECT_MS, Incident, Kind, Table, account_for
 from node.analysis.leaders import find_byzantine_leaders
 from node.analysis.network_faults import find_network_faults
 from node.analysis.node_faults import find_node_faults, running_periods
+from node.analysis.own_warnings import logged_causes
 from node.analysis.packet_loss import find_packet_loss
 from node.analysis.periods import Period, merge_periods, overlap_ms
 from node.analysis.phones import find_absent_phones
@@ -29,6 +33,10 @@ from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import SLOW_ROUND_MS, STALL_MS
 
 _ABSENCES = frozenset({Kind.CRASH, Kind.STOP, Kind.MOVE, Kind.PAUSE})
+_SEEN_IN_TRAFFIC = frozenset({
+    Kind.PARTITION, Kind.ONE_WAY_LOSS, Kind.PACKET_LOSS, Kind.SLOW_LINK, Kind.BYZANTINE_LEADER,
+})  # fmt: skip
+"""The causes that are inferred only from messages that were missing, late or in conflict."""
 
 
 def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident]:
@@ -47,12 +55,35 @@ def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident
     incidents = [
         each for each in incidents if not (each.kind is Kind.SLOW_LINK and _is_due_to(each, series))
     ]
+    incidents = [*_weigh_against_logs(table, incidents)]
     unexplained = [stall for stall in stalls if not is_explained(table, stall, incidents)]
     incidents += [_unknown_cause(table, stall) for stall in unexplained]
     phones = [*find_absent_phones(table)]
     timed = (_with_phones_time(each, phones) for each in _with_lost_time(table, incidents))
-    described = _with_ranges(table, [*timed, *find_errors(table), *phones])
+    described = _with_ranges(table, [*timed, *find_recording_failures(table), *phones])
     return sorted(described, key=lambda incident: (-incident.lost_ms, incident.start_ms))
+
+
+def _weigh_against_logs(table: Table, incidents: Iterable[Incident]) -> Iterator[Incident]:
+    """Yield the incidents, with any logged cause that fits their symptoms too.
+
+    A leader is not accused at all if its node has such a cause.
+    """
+    logged = [*logged_causes(table)]
+    for incident in incidents:
+        start_ms, end_ms = incident.start_ms, incident.end_ms or TIME_MS_MAX
+        rivals = (
+            cause.text
+            for cause in logged
+            if cause.slot in incident.affected
+            and cause.start_ms - CONNECT_MS <= end_ms
+            and start_ms <= cause.end_ms + CONNECT_MS
+        )
+        if incident.kind not in _SEEN_IN_TRAFFIC or (rival := next(rivals, None)) is None:
+            yield incident
+        elif incident.kind is not Kind.BYZANTINE_LEADER:
+            text = f"{incident.text}; it is possible that the network worked, because {rival}"
+            yield replace(incident, text=text, is_possible=True)
 
 
 def _is_due_to(slow_link: Incident, causes: Sequence[Incident]) -> bool:

@@ -1,13 +1,11 @@
 """Report the faults that a running node has noted about its own computer."""
 
-from collections import defaultdict
 from collections.abc import Iterator
 
 from node.analysis.incidents import DATING_ERROR_MS, Incident, Kind, Table
 from node.analysis.node_faults import explain_error
-from node.recording.notes import SAMPLE_SECONDS, Change, ComputerChanged, ErrorsLogged
+from node.recording.notes import SAMPLE_SECONDS, Change, ComputerChanged
 from node.time_format import format_duration
-from node.views.wording import plural
 
 NOTICE_MS = 1_000 * (1 + SAMPLE_SECONDS)
 """The longest that a node takes to note a change of its addresses, which it polls each second."""
@@ -31,18 +29,10 @@ def find_network_changes(table: Table) -> Iterator[Incident]:
                 yield Incident(Kind.NETWORK_CHANGE, (slot,), start_ms, end_ms, text)
 
 
-def find_errors(table: Table) -> Iterator[Incident]:
-    """Yield the errors that did not stop a node at once, including a failure of its recording."""
+def find_recording_failures(table: Table) -> Iterator[Incident]:
+    """Yield the periods in which a node kept running, but could not write its recording."""
     for slot, traffic in table.traffic.items():
-        name, logged = table.name(slot), defaultdict(list)
-        for ms, note in traffic.notes_of(ErrorsLogged):
-            logged[note.error].append((ms, note.count))
-        for error, reports in logged.items():
-            errors = plural(sum(count for _, count in reports), "error")
-            text = (
-                f"{name}'s node logged {errors}, which node.log describes: {explain_error(error)}"
-            )
-            yield Incident(Kind.ERROR, (slot,), reports[0][0], reports[-1][0], text, wait_ms_max=0)
+        name = table.name(slot)
         for ms, error in traffic.cuts:
             end_ms = next((r.since_ms for r in table.recorded[slot].runs if r.since_ms >= ms), None)
             if end_ms is not None and end_ms - ms < DATING_ERROR_MS:

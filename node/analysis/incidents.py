@@ -8,12 +8,14 @@ long delay, and hide the real one.
 import enum
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cached_property
+from typing import NamedTuple
 
 import msgspec
 
 from node.analysis.periods import Period
 from node.analysis.traffic import Traffic
 from node.recording.entries import TIME_MS_MAX
+from node.recording.notes import Logged
 from node.recording.run_summary import NodeReport
 from node.texts import join_names
 from node.views.wording import name_at
@@ -66,6 +68,7 @@ class Incident(msgspec.Struct, frozen=True):
             there is no limit.
         lost_ms: The most time that one validator lost to the fault, in waits for a block, or
             that one phone was away.
+        is_possible: True if the evidence fits another cause as well as `kind`. `text` names it.
     """
 
     kind: Kind
@@ -78,6 +81,12 @@ class Incident(msgspec.Struct, frozen=True):
     sides: tuple[tuple[int, ...], ...] = ()
     wait_ms_max: int = TIME_MS_MAX
     lost_ms: int = 0
+    is_possible: bool = False
+
+    @property
+    def label(self) -> str:
+        """The kind, with a question mark if it is only one of the possible causes."""
+        return self.kind + "?" * self.is_possible
 
     @property
     def is_of_phones(self) -> bool:
@@ -108,6 +117,15 @@ def account_for(incidents: Iterable[Incident], wait: Period) -> bool:
     return 2 * sum(incident.accounted_ms(wait) for incident in incidents) >= wait[1] - wait[0]
 
 
+class LogEntry(NamedTuple):
+    """Similar lines that the node in `slot` logged from `start_ms` to `end_ms`, in Unix time."""
+
+    start_ms: int
+    end_ms: int
+    slot: int | None
+    note: Logged
+
+
 class Table(msgspec.Struct, frozen=True, dict=True):
     """The reports of some or all nodes of one table, with their times on one clock.
 
@@ -119,6 +137,18 @@ class Table(msgspec.Struct, frozen=True, dict=True):
     live: Sequence[bool]
     traffic: Mapping[int, Traffic] = msgspec.field(default_factory=dict)
     """The timing of each recorded member's messages and disk writes, by slot."""
+    other_traffic: Sequence[tuple[int | None, Traffic]] = ()
+    """The slot and the traffic of each report that is not in `recorded`."""
+
+    @cached_property
+    def logged(self) -> list[LogEntry]:
+        """What the nodes have logged, oldest first. Lines that a copy has inherited count once."""
+        entries: dict[LogEntry, None] = {}
+        for slot, traffic in (*self.traffic.items(), *self.other_traffic):
+            for ms, note in traffic.notes_of(Logged):
+                start_ms = max(0, ms - note.ago_ms)
+                entries[LogEntry(start_ms, min(start_ms + note.span_ms, ms), slot, note)] = None
+        return sorted(entries, key=lambda entry: entry.start_ms)
 
     @cached_property
     def names(self) -> tuple[str, ...]:

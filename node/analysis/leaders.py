@@ -80,6 +80,8 @@ class _Failure(enum.Enum):
 
 
 _CONCLUSIVE = frozenset({_Failure.EQUIVOCATED, _Failure.INVALID})
+_TWINS = frozenset({_Failure.EQUIVOCATED, _Failure.SPLIT})
+"""What two honest nodes do if they run copies of one data directory."""
 
 
 class _Turn(NamedTuple):
@@ -121,15 +123,22 @@ def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator
         name, seen_by = table.name(leader), table.join(witnesses)
         nodes: tuple[int, ...]
         if len(witnesses) >= WITNESSES_MIN:
-            text = f"{name}'s node misbehaved as leader, as recorded by {seen_by}: {details}"
+            other = "a second computer with its keys" if counts.keys() & _TWINS else "a bug"
+            text = (
+                f"{name}'s node failed as leader, as recorded by {seen_by}: {details}; possible "
+                f"causes: cheating, or {other}"
+            )
             kind, nodes = Kind.BYZANTINE_LEADER, (leader,)
         else:
             text = (
-                f"only the recording of {seen_by} shows that {name}'s node misbehaved as leader "
+                f"only the recording of {seen_by} shows that {name}'s node failed as leader "
                 f"({details}); another player's recording is needed to confirm it"
             )
             kind, nodes = Kind.UNKNOWN, ()
-        yield Incident(kind, nodes, start_ms, end_ms, text, wait_ms_max=FAILED_VIEW_MS_MAX)
+        yield Incident(
+            kind, nodes, start_ms, end_ms, text,
+            wait_ms_max=FAILED_VIEW_MS_MAX, is_possible=bool(nodes),
+        )  # fmt: skip
 
 
 def _overlaps(failed: Sequence[_Turn], start_ms: int, end_ms: int) -> bool:

@@ -339,9 +339,11 @@ def _partition(
     closed_ms = table.traffic[longest.receiver].link_end_ms(longest.sender, longest.start_ms)
     tested = longest.start_ms, min(longest.lasted_ms, closed_ms)
     if not all(any(table.traffic[slot].has_voted(*tested) for slot in side) for side in witnesses):
-        text += "; a side sent no vote meanwhile, so only one direction may have failed"
+        doubt = "; a side sent no vote meanwhile, so only one direction may have failed"
     elif bridging and longest.has_closed:
-        text += "; a link can also close because only one direction failed"
+        doubt = "; a link can also close because only one direction failed"
+    else:
+        doubt = ""
     # Name only the sides that cannot be the largest, wherever the unplaced validators were.
     nodes = sorted(
         slot
@@ -350,7 +352,10 @@ def _partition(
         for slot in side
     )
     start_ms, end_ms = _period_of(table, outages)
-    return Incident(Kind.PARTITION, tuple(nodes), start_ms, end_ms, text, sides=tuple(ordered))
+    return Incident(
+        Kind.PARTITION, tuple(nodes), start_ms, end_ms, text + doubt,
+        sides=tuple(ordered), is_possible=bool(doubt),
+    )  # fmt: skip
 
 
 def _sides(gaps: Sequence[_Gap]) -> list[list[int]]:

@@ -126,6 +126,7 @@ def _single_pause(table: Table, report: NodeReport, pause: Period) -> Incident:
     start_ms, end_ms = pause
     name, length = table.name(report.me), format_duration(end_ms - start_ms)
     kind, text = Kind.PAUSE, f"{name}'s computer slept, or its node was paused, for {length}"
+    doubt = ""
     if _own_traffic(table, report).blocked_ms(*pause) >= WRITE_PAUSE_MS_MIN:
         errors = [
             run.end
@@ -143,10 +144,10 @@ def _single_pause(table: Table, report: NodeReport, pause: Period) -> Incident:
                 f"{name}'s node waited {length} for a write, and then failed",
             )
         else:
-            text += "; it was writing, so its disk may have hung instead, or a file was locked"
+            doubt = "; it was writing, so its disk may have hung instead, or a file was locked"
     elif len(table.validators) == 1:
-        text += "; without a second computer, a clock that was set forward looks the same"
-    return Incident(kind, _slots(report), start_ms, end_ms, text)
+        doubt = "; without a second computer, a clock that was set forward looks the same"
+    return Incident(kind, _slots(report), start_ms, end_ms, text + doubt, is_possible=bool(doubt))
 
 
 def _own_traffic(table: Table, report: NodeReport) -> Traffic:
@@ -220,6 +221,8 @@ def _ended_runs(
             continue
         if later is None and run.end is None and is_running:
             break
+        if run.end is None and _was_copied_at(table, report, run):
+            continue
         if run.end is None:
             kind, text = (
                 Kind.CRASH,
@@ -242,7 +245,21 @@ def _ended_runs(
         elif run.end is None:
             text += ", unless its directory was copied while it ran"
         end_ms = None if later is None else later.since_ms
-        yield Incident(kind, _slots(report), run.until_ms, end_ms, f"{name}'s node {text}")
+        yield Incident(
+            kind, _slots(report), run.until_ms, end_ms, f"{name}'s node {text}",
+            is_possible=run.end is None and later is None,
+        )  # fmt: skip
+
+
+def _was_copied_at(table: Table, report: NodeReport, run: NodeRun) -> bool:
+    """Return True if another directory of the same member has the continuation of a run."""
+    return any(
+        longer.since_ms < run.until_ms < longer.until_ms - DATING_ERROR_MS
+        and abs(longer.since_ms - run.since_ms) <= DATING_ERROR_MS
+        for other in table.reports
+        if other is not report and other.me == report.me
+        for longer in other.runs
+    )
 
 
 def _pauses(table: Table, report: NodeReport) -> list[Period]:

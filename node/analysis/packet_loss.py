@@ -55,7 +55,28 @@ def find_packet_loss(table: Table) -> Iterator[Incident]:
         text = f"{subject}; {lost / packets:.0%} of {packets:,} packets were lost or sent again"
         wait_ms = HEAVY_WAIT_MS_MAX if lost >= HEAVY_LOSS * packets else WAIT_MS_MAX
         sides = () if nodes else (tuple(sorted(frozenset().union(*lossy))),)
-        yield Incident(Kind.PACKET_LOSS, nodes, *period, text, sides=sides, wait_ms_max=wait_ms)
+        is_possible = all(_has_only_udp_retransmissions(table, link) for link in lossy)
+        if is_possible:
+            text += "; possible causes: the network, or a receiver that got too little CPU time"
+        yield Incident(
+            Kind.PACKET_LOSS, nodes, *period, text,
+            sides=sides, wait_ms_max=wait_ms, is_possible=is_possible,
+        )  # fmt: skip
+
+
+def _has_only_udp_retransmissions(table: Table, link: frozenset[int]) -> bool:
+    """Return True if only one end of a UDP link was recorded, and it missed no packet itself.
+
+    Over UDP the receiving process sends the acknowledgments, so its delays cause retransmissions.
+    """
+    notes = [
+        note
+        for slot in link & table.traffic.keys()
+        for _, note in table.traffic[slot].notes_of(Packets)
+        if note.peer in link
+    ]
+    is_udp, has_missed = any(n.expected for n in notes), any(n.expected_lost for n in notes)
+    return is_udp and not has_missed
 
 
 def _samples_by_route(table: Table) -> dict[tuple[int, int], list[_Sample]]:

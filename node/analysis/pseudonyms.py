@@ -21,8 +21,17 @@ from node.analysis.run_cache import RecordedRun, map_runs_cached, read_reports
 from node.analysis.sources import replay_entries
 from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
-from node.recording.entries import INPUT, RUN_REPORT, RUN_START, RunStart
+from node.recording.entries import (
+    BARE_INPUT,
+    INPUT,
+    RUN_REPORT,
+    RUN_START,
+    Input,
+    InputKind,
+    RunStart,
+)
 from node.recording.hash_substitution import observe_hashes, substituting_sha256
+from node.recording.notes import OMITTED, Logged, decode_note
 from node.recording.ring_buffer import Gap, RingSegment
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
@@ -48,6 +57,7 @@ There is a limit because each replacement costs a pass over the recordings.
 """
 _ERROR_INDEX = 1 + RunStart.__struct_fields__.index("error")
 """The position of `error`, which `hashes` follows, in an encoded `RunStart`."""
+_ARGUMENTS_INDEX = 1 + Input.__struct_fields__.index("arguments")
 _FIRST_EMOTICON = 0x1F600
 """First code point of the Unicode emoticons block. Each emoticon takes four bytes in UTF-8."""
 
@@ -110,7 +120,24 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
                 entry[_ERROR_INDEX : _ERROR_INDEX + 2] = error, decode(hashes)
             elif entry[0] == INPUT:
                 entry[-1] = self._redact_error(entry[-1])
+            if entry[0] in {INPUT, BARE_INPUT} and entry[1] == InputKind.NOTE:
+                ((value, note),) = entry[_ARGUMENTS_INDEX]
+                entry[_ARGUMENTS_INDEX] = [(value, self._redact_note(note))]
         return encode(entries)
+
+    def _redact_note(self, data: bytes) -> bytes:
+        """Remove all texts from the values of a quoted log line. A name becomes its pseudonym."""
+        match decode_note(data):
+            case None:  # Nobody knows what is private in a note of another version.
+                return b""
+            case Logged() as note:
+                values = (
+                    self.names.get(value, OMITTED) if isinstance(value, str) else value
+                    for value in note.values
+                )
+                return encode(msgspec.structs.replace(note, values=tuple(values)))
+            case _:
+                return data
 
     def _rewrite_reports(self, segment: RingSegment) -> bytes | None:
         if (run_reports := read_reports(segment)) is None:

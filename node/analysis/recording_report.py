@@ -8,12 +8,15 @@ from node.analysis.event_log import LOST, UNKNOWN, EventLog, TraceEvent
 from node.analysis.html_report import MESSAGES_MAX, Period, Report, TableReport
 from node.analysis.incidents import Incident
 from node.analysis.merge import Transmission, merged_events
+from node.analysis.own_warnings import Quote
 from node.analysis.sources import Recording
 from node.analysis.stalls import SharedStall
 from node.analysis.summary import (
     RecordingSummary,
+    count_text,
     incident_text,
     lost_text,
+    quote_text,
     stall_text,
     summarize_session,
 )
@@ -88,7 +91,7 @@ def _table_report(
             converter.add(event, names)
     log = converter.finish()
 
-    notes = list(summary.notes)
+    notes = [*summary.unquoted_notes, *summary.notes]
     if unrecorded := summary.table.join(sorted(converter.nodes - spans.keys())):
         notes.append(
             f"There is no recording of {unrecorded}. A dotted line is a message of "
@@ -106,16 +109,20 @@ def _table_report(
 
 
 def _periods(summary: RecordingSummary, start_ms: int, end_ms: int) -> Iterator[Period]:
-    """Yield the incidents and stalls, for a report that covers `start_ms` to `end_ms`."""
+    """Yield the quotes, incidents and stalls, for a report from `start_ms` to `end_ms`."""
 
-    def span(item: Incident | SharedStall) -> tuple[int, int]:
+    def span(item: Quote | Incident | SharedStall) -> tuple[int, int]:
         first_ms = max(item.start_ms - start_ms, 0)
         return first_ms, max((item.end_ms or end_ms) - start_ms, first_ms)
 
+    for quote in summary.quotes:
+        slots = [slot for slot in quote.nodes if slot is not None]
+        text = quote_text(quote, summary.table)
+        yield Period(*span(quote), quote.level, slots, text, count_text(quote))
     for incident in summary.incidents:
         text = incident_text(incident)
         nodes = incident.sides[0] if incident.is_of_phones else incident.nodes  # They have lanes.
-        yield Period(*span(incident), incident.kind, nodes, text, lost_text(incident))
+        yield Period(*span(incident), incident.label, nodes, text, lost_text(incident))
     for stall in summary.stalls:
         nodes = () if stall.is_table_wide else stall.nodes
         yield Period(*span(stall), "stall", nodes, stall_text(stall))

@@ -72,6 +72,7 @@ SKIPPED_PROPOSALS_MIN = 5
 A short outage can cause fewer skips than this.
 """
 
+_STARVED = "a process that got too little CPU time"
 _Route = tuple[int, int]
 """The slots of a sender and a receiver."""
 _Clocks = tuple[int, int, int, int]
@@ -102,17 +103,25 @@ def slow_disk_periods(table: Table, slot: int, writes: Sequence[Period]) -> Iter
             overlap_ms((start_ms, start_ms + SLOW_DISK_WINDOW_MS), usual) >= SLOW_DISK_MS_MIN
             for start_ms, _ in usual
         ):
-            durations = [end_ms - start_ms for start_ms, end_ms in usual]
-            text = (
-                f"{table.name(slot)}'s disk was slow: {len(usual):,} writes blocked the node "
-                f"for {_typical(durations)}"
-            )
-            wait_ms = DELAYS_PER_WAIT * max(durations)
-            yield Incident(
-                Kind.SLOW_DISK, (slot,), usual[0][0], usual[-1][1], text, wait_ms_max=wait_ms
-            )
+            yield _slow_disk(table, slot, usual)
         longer = [(start, end) for start, end in episode if end - start > limit_ms]
         yield from slow_disk_periods(table, slot, longer)
+
+
+def _slow_disk(table: Table, slot: int, writes: Sequence[Period]) -> Incident:
+    """Return the incident for a series of slow writes.
+
+    A write is timed by the process, so a slow disk is never more than a possible cause.
+    """
+    durations = [end_ms - start_ms for start_ms, end_ms in writes]
+    text = (
+        f"{len(writes):,} writes blocked {table.name(slot)}'s node for {_typical(durations)}; "
+        f"possible causes: a slow disk, or {_STARVED}"
+    )
+    return Incident(
+        Kind.SLOW_DISK, (slot,), writes[0][0], writes[-1][1], text,
+        wait_ms_max=DELAYS_PER_WAIT * max(durations), is_possible=True,
+    )  # fmt: skip
 
 
 def skipped_proposals(table: Table, slot: int) -> int:
@@ -298,7 +307,8 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
     """Yield incidents that blame as few nodes as possible for routes that were slow together.
 
     A route is the path from one node to another. The node with slow routes to or from the most
-    peers is blamed first.
+    peers is blamed first. A vote is dated when the process handles it, so a slow link is never more
+    than a possible cause.
     """
     while slow:
         peers = defaultdict(set)
@@ -311,13 +321,10 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
         directions = _describe_directions(table, node, own)
         if len(peers[node]) > 1:
             part = "link" if len(directions) > 1 else next(iter(directions))
-            nodes, subject = [node], f"{table.name(node)}'s {part} was slow"
+            nodes, cause = [node], f"a slow {part} at {table.name(node)}'s computer"
         elif any(period.is_steady for period in own):
             nodes = sorted((node, *peers[node]))
-            subject = (
-                f"the link between {table.join(nodes)} was slow; the recordings do not show at "
-                "which end"
-            )
+            cause = "a slow link at either end"
         else:
             continue  # A few lost packets, or late acknowledgments, can congest one link.
         yield Incident(
@@ -325,9 +332,10 @@ def _attribute(table: Table, slow: Sequence[_SlowRoute], usual_ms: int) -> Itera
             tuple(nodes),
             min(period.start_ms for period in own),
             max(period.end_ms for period in own),
-            f"{subject}: {'; '.join(directions.values())}; the usual delay at this table is "
-            f"{_format_delay(usual_ms)}",
+            f"{'; '.join(directions.values())}; the usual delay at this table is "
+            f"{_format_delay(usual_ms)}; possible causes: {cause}, or {_STARVED}",
             wait_ms_max=DELAYS_PER_WAIT * max(period.delay_ms for period in own),
+            is_possible=True,
         )
 
 

@@ -1,4 +1,4 @@
-"""Short summary of a play session: its faults, its stalls, and their causes."""
+"""Short summary of a play session: what its nodes logged, its stalls, and their causes."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping, Sequence
@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from node.analysis.causes import find_incidents, is_explained
 from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.node_faults import has_outlived_recording, stop_signal
+from node.analysis.own_warnings import Quote, find_quotes
 from node.analysis.phones import phone_notes
 from node.analysis.run_summaries import node_reports, slow_validators
 from node.analysis.slow_nodes import SKIPPED_PROPOSALS_MIN, skipped_proposals
@@ -18,20 +19,26 @@ from node.analysis.tables import RecordedTable
 from node.analysis.traffic import Traffic, read_traffic
 from node.errors import OperatorError
 from node.recording.entries import TIME_MS_MAX
-from node.recording.notes import Packets
+from node.recording.notes import Level, Packets
 from node.recording.run_summary import NodeReport
-from node.texts import join_names
+from node.texts import join_names, some_names
 from node.time_format import format_duration, format_time, local_time
 from node.views.wording import plural
 
-LABEL_WIDTH = max(map(len, Kind))
+LABEL_WIDTH = max(map(len, Kind)) + len("?")
+EARLY_MS = 5_000
+"""A line that is this much older than the recordings is from a lobby or an earlier table."""
 
 
 class RecordingSummary(msgspec.Struct, frozen=True):
-    """Summary of recordings: a header, incidents, stalls, and notes about the whole period."""
+    """Summary of recordings: a header, quotes, incidents, stalls, and notes about the period."""
 
     header: tuple[str, ...]
     table: Table
+    quotes: tuple[Quote, ...]
+    """The nodes' own warnings and errors, oldest first."""
+    unquoted: int
+    """The number of further warnings and errors."""
     incidents: tuple[Incident, ...]
     """The faults that the recordings show. The one that cost the most time is first."""
     stalls: tuple[SharedStall, ...]
@@ -39,13 +46,18 @@ class RecordingSummary(msgspec.Struct, frozen=True):
     gaps: tuple[str, ...]
     """Lines that describe the parts of the recordings that could not be read."""
     has_problems: bool
-    """True if there was a stall, a protocol violation, or a known fault that nobody chose."""
+    """True if there was a stall, a logged error, an invalid message, or a fault nobody chose."""
 
     @property
     def text(self) -> str:
         """The header and everything that was found."""
         lines = [
-            _line(each, lost_text(each), each.kind, incident_text(each)) for each in self.incidents
+            _line(each, count_text(each), each.level, quote_text(each, self.table))
+            for each in self.quotes
+        ]
+        lines += self.unquoted_notes
+        lines += [
+            _line(each, lost_text(each), each.label, incident_text(each)) for each in self.incidents
         ]
         lines += [_line(stall, "", "stall", stall_text(stall)) for stall in self.stalls]
         # A line break in a text from a forged recording must not start a line of the summary.
@@ -53,6 +65,12 @@ class RecordingSummary(msgspec.Struct, frozen=True):
             line.replace("\n", " ")
             for line in (*self.header, *lines, *self.notes, *_ends(self), *self.gaps)
         )
+
+    @property
+    def unquoted_notes(self) -> list[str]:
+        """A line about the warnings and errors that `quotes` leaves out, if there are any."""
+        lines = plural(self.unquoted, "more line")
+        return [f"logged    {lines}; `bitcraps log show --kind log` has them"] * bool(self.unquoted)
 
     def _may_be_packet_loss(self, incident: Incident) -> bool:
         return incident.kind in {Kind.SLOW_LINK, Kind.ONE_WAY_LOSS} and not any(
@@ -119,7 +137,8 @@ class SessionSummary(msgspec.Struct, frozen=True):
     def _all_clear(self) -> str:
         """Say that no incident was found, and what that statement does not cover."""
         summaries = [summary for _, summary in self.tables]
-        text = "no other problems" if any(each.notes for each in summaries) else "no problems"
+        has_findings = any(each.notes or each.quotes for each in summaries)
+        text = "no other problems" if has_findings else "no problems"
         text += " found" + " in the readable parts" * bool(self.gaps)
         missing = {each.table.name(slot) for each in summaries for slot in each.table.unrecorded}
         return text + f"; there is no recording of {join_names(sorted(missing))}" * bool(missing)
@@ -147,9 +166,21 @@ def _ends(summary: RecordingSummary) -> Iterator[str]:
             yield f"end       {name}'s node was stopped by {signal} at {time}"
 
 
-def _line(event: Incident | SharedStall, lost: str, label: str, text: str) -> str:
+def _line(event: Quote | Incident | SharedStall, lost: str, label: str, text: str) -> str:
     until = "onward" if event.end_ms is None else f"to {format_time(event.end_ms)}"
     return f"{format_time(event.start_ms)} {until:11}  {lost:11}  {label:{LABEL_WIDTH}}  {text}"
+
+
+def count_text(quote: Quote) -> str:
+    """Say how many lines a quote stands for, such as "3 times", or return "" for one line."""
+    return f"{quote.count:,} times" if quote.count > 1 else ""
+
+
+def quote_text(quote: Quote, table: Table) -> str:
+    """Say which nodes logged a line, and quote it."""
+    names = some_names([table.name(slot) for slot in quote.nodes])
+    is_early = quote.end_ms < table.start_ms - EARLY_MS
+    return f"{names} logged{' earlier' * is_early}: {quote.text}"
 
 
 def lost_text(incident: Incident) -> str:
@@ -213,7 +244,12 @@ def summarize_recordings(
         is_running or has_outlived_recording(report, traffic)
         for report, is_running in zip(table.reports, live, strict=True)
     ]
-    summary = summarize(table.reports, live, traffic)
+    other_traffic = [
+        (report.me, read_traffic(source, since_ms, until_ms))
+        for source, report in recorded
+        if not any(report is other for other in table.recorded.values())
+    ]
+    summary = summarize(table.reports, live, traffic, other_traffic)
     return replace(summary, gaps=tuple(f"gap       {gap}" for gap in gaps))
 
 
@@ -221,19 +257,22 @@ def summarize(
     reports: Sequence[NodeReport],
     live: Sequence[bool],
     traffic: Mapping[int, Traffic] | None = None,
+    other_traffic: Sequence[tuple[int | None, Traffic]] = (),
 ) -> RecordingSummary:
     """Summarize the reports of one or more nodes.
 
-    `live[i]` is True if the node of `reports[i]` still runs. `traffic` has the timing of each
-    node's messages and disk writes, by slot.
+    The arguments are the fields of a `Table`.
     """
-    table = Table(reports, live, traffic or {})
+    table = Table(reports, live, traffic or {}, other_traffic)
+    quotes, unquoted = find_quotes(table)
     stalls = find_stalls(table)
     incidents = find_incidents(table, stalls)
     known = [incident for incident in incidents if incident.kind is not Kind.UNKNOWN]
     return RecordingSummary(
         _header_lines(table),
         table,
+        tuple(quotes),
+        unquoted,
         tuple(incidents),
         tuple(
             replace(stall, reason="") if is_explained(table, stall, known) else stall
@@ -242,6 +281,10 @@ def summarize(
         (*_slow_notes(table, incidents), *_fault_notes(table), *phone_notes(table)),
         tuple(f"gap       {gap}" for report in reports for gap in report.gaps),
         has_problems=bool(stalls)
+        or any(
+            entry.note.level is Level.ERROR and entry.end_ms >= table.start_ms
+            for entry in table.logged
+        )
         or any(report.faults for report in reports)
         or any(
             incident.kind not in {Kind.STOP, Kind.MOVE, Kind.PHONE_LEFT, Kind.UNKNOWN}
@@ -332,7 +375,7 @@ def _fault_notes(table: Table) -> Iterator[str]:
         frequency = "once" if peer_faults.total() == 1 else f"{peer_faults.total()} times"
         mostly = "" if len(peer_faults) == 1 else "mostly "
         yield (
-            f"fault     {table.name(slot)}'s node violated the protocol {frequency}: "
+            f"fault     a message from {table.name(slot)}'s node was invalid {frequency}: "
             f"{mostly}{commonest}"
         )
 
@@ -341,6 +384,19 @@ def summary_to_dict(session: SessionSummary) -> Mapping[str, object]:
     """Return the summary as a JSON object."""
     return {
         "header": [line for _, summary in session.tables for line in summary.header],
+        "logged": [
+            {
+                "table": table.id,
+                "level": quote.level.value,
+                "nodes": [summary.table.name(slot) for slot in quote.nodes],
+                "start": quote.start_ms,
+                "end": quote.end_ms,
+                "count": quote.count,
+                "text": quote.text,
+            }
+            for table, summary in session.tables
+            for quote in summary.quotes
+        ],
         "incidents": [
             {"table": table.id, **incident_to_dict(incident, summary.table)}
             for table, summary in session.tables
@@ -358,7 +414,10 @@ def summary_to_dict(session: SessionSummary) -> Mapping[str, object]:
             for table, summary in session.tables
             for stall in summary.stalls
         ],
-        "notes": [note for _, summary in session.tables for note in summary.notes] + session.gaps,
+        "notes": [
+            *(note for _, each in session.tables for note in (*each.unquoted_notes, *each.notes)),
+            *session.gaps,
+        ],
         "has_problems": session.has_problems,
     }
 
@@ -368,6 +427,7 @@ def incident_to_dict(incident: Incident, table: Table) -> Mapping[str, object]:
     sides = [[table.name(slot) for slot in side] for side in incident.sides]
     return {
         "kind": incident.kind.value,
+        "is_possible": incident.is_possible,
         "nodes": [table.name(slot) for slot in incident.nodes],
         "slots": list(incident.nodes),
         "start": incident.start_ms,

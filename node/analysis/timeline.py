@@ -1,7 +1,9 @@
 """Turn a replay into timeline events: every message, vote, deadline and decision of a node."""
 
+from bisect import insort
 from collections.abc import Iterator, Sequence
 from hashlib import blake2b
+from itertools import chain
 from typing import get_args
 from zlib import compress
 
@@ -35,14 +37,14 @@ from node.game.registry import valid_rules
 from node.game.rules import GameRules
 from node.proofs.receipt import operation_text
 from node.recording.entries import TIME_MS_MAX, InputKind
-from node.recording.notes import Note, decode_note, unpack_slots
+from node.recording.notes import Logged, Note, decode_note, unpack_slots
 from node.recording.playback import submission_of
 from node.recording.ring_buffer import Gap
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted, SubmissionResult
 from node.replica.membership import offence_text
 from node.replica.replica import Replica
 from node.texts import some_names
-from node.time_format import format_exact_time
+from node.time_format import format_duration, format_exact_time
 from node.views.columns import max_width, pad
 from node.views.wording import name_at, plural
 
@@ -97,7 +99,7 @@ class TimelineBuilder:
         self._final_body: Body | None = None
         self._recovered_count = 0
         self._convicted: set[int] = set()
-        self._ms = 0
+        self._ms = self._start_ms = 0
 
     def events(self, item: ReplayItem) -> Iterator[TimelineEvent]:
         """Yield the events of one replay item in order."""
@@ -151,6 +153,7 @@ class TimelineBuilder:
             case InputKind.DEADLINE:
                 pass  # Any input can fire a timer, so this event is added below.
             case InputKind.START:
+                self._start_ms = entry.wall_ms
                 yield self._event("start", f"with {plural(self._recovered_count, 'record')}")
             case kind:
                 yield self._event(kind.name.lower(), "")
@@ -169,6 +172,8 @@ class TimelineBuilder:
     def _note_event(self, note: Note | None) -> TimelineEvent:
         if note is None:
             return self._event("malformed", "a note that this version cannot read")
+        if isinstance(note, Logged):
+            return self._log_event(note)
         fields = msgspec.structs.asdict(note)
         peer, slots = fields.pop("peer", -1), unpack_slots(fields.pop("slots", b""))
         words = [f"{name}={value}" for name, value in fields.items()]
@@ -177,6 +182,18 @@ class TimelineBuilder:
         return self._event(
             kind, " ".join(words).strip(), peer=slots[0] if len(slots) == 1 else peer
         )
+
+    def _log_event(self, note: Logged) -> TimelineEvent:
+        """Return the event for a quoted log line, dated when the node logged it.
+
+        A line from before the run is dated at the run's start, so that no time filter hides it.
+        """
+        ms, text = self._ms - note.ago_ms, f"{note.level}: {note.text}"
+        if note.count > 1:
+            text += f" ({note.count:,} times in {format_duration(note.span_ms)})"
+        if (early_ms := self._start_ms - ms) >= 1_000:
+            text += f" (logged {format_duration(early_ms)} earlier)"
+        return replace(self._event("log", text), ms=max(ms, self._start_ms))
 
     def _message_event(self, direction: str, peer: int, frame: bytes) -> TimelineEvent:
         info = self._describer.message(frame)
@@ -263,7 +280,12 @@ def encode_run_events(run: RecordedRun) -> bytes:
     """Replay a run and return its `RunEvents`, encoded and compressed."""
     builder = TimelineBuilder()
     items = with_corrected_times(replay_entries(run.read()))
-    events = [event for item in items for event in builder.events(item)]
+    events: list[TimelineEvent] = []
+    for event in chain.from_iterable(map(builder.events, items)):
+        if event.kind == "log":  # A node records its log lines a little later.
+            insort(events, event, key=lambda event: event.ms)
+        else:
+            events.append(event)
     return compress(encode(RunEvents(builder.slot, builder.names, events)), level=1)
 
 

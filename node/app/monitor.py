@@ -1,7 +1,7 @@
 """Reports on a node that nobody watches: over HTTP with `--metrics`, and in the log."""
 
 import logging
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 import trio
@@ -12,9 +12,11 @@ from node.errors import install_hint, trying_to
 from node.group.notices import log_warning
 from node.lifecycle.node import Joining, Node
 from node.lifecycle.open_table import OpenTable
+from node.recording.quotes import RECORDED, Anonymous
 from node.terminal.console import tell
-from node.terminal.status_text import motion_text, waiting_text
-from node.terminal.table_text import member_warnings
+from node.terminal.status_text import motion_text
+from node.terminal.table_text import member_questions, member_warnings
+from node.texts import Wording, join_names
 from node.views.table import TableView
 from transport.base import Address
 from transport.wakeup import wait_for_tick
@@ -101,26 +103,39 @@ class Monitor:
             elif problem and problem != last:
                 log.warning("still unhealthy reason=%s", problem)
             elif last and not problem:
-                log.info("healthy")
+                log.info("healthy", extra=RECORDED)
             last = problem
 
 
 async def _log_warnings(table: OpenTable) -> None:
-    """Log each warning of the owner's view of a table when it appears."""
-    last: list[str] = []
+    """Log each warning and each question of the owner's view of a table when it appears."""
+    last: list[Wording] = []
+    last_offline: Sequence[str] = ()
     while True:
         await wait_for_tick(WARNINGS_POLL_SECONDS)  # At first, no peer is connected yet.
-        warnings = [text for text in _warnings_of(table.view()) if text]
+        view = table.view()
+        warnings, questions = [*_warnings_of(view)], [*_questions_of(view)]
         for text in warnings:
-            if text not in last:
+            if text and text not in last:
                 log_warning(text)
-        last = warnings
+        for text in questions:
+            if text and text not in last:
+                log.info("question text=%s", text, extra=RECORDED)
+        offline = view.offline if view.quorum_shortfall else ()
+        if offline and offline != last_offline:
+            missing = view.quorum_shortfall
+            log.warning("no quorum missing=%d offline=%s", missing, join_names(offline))
+        last, last_offline = [*warnings, *questions], offline
 
 
-def _warnings_of(view: TableView) -> Iterator[str]:
-    yield from map(str, (view.no_vote_text, view.clock_text, view.version_text, view.dice_text))
-    yield from (str(view.offer_text), view.next_game.text)
-    yield from (motion_text(motion, view) for motion in view.motions)
+def _warnings_of(view: TableView) -> Iterator[Wording]:
+    # These two are made of fixed sentences and numbers.
+    yield from map(Anonymous, (view.no_vote_text, view.clock_text))
+    yield from (view.version_text, view.dice_text, view.offer_text)
     yield from member_warnings(view)
-    if view.quorum_shortfall:
-        yield waiting_text(view.quorum_shortfall, view.offline)
+
+
+def _questions_of(view: TableView) -> Iterator[Wording]:
+    yield view.next_game.text
+    yield from (motion_text(motion, view) for motion in view.motions)
+    yield from member_questions(view)

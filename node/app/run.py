@@ -4,6 +4,7 @@ The commands `app`, `host`, `join`, `run` and `play` differ only in what the nod
 as hosting or joining a table, and in the user interface that they attach.
 """
 
+import logging
 import os
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
@@ -266,6 +267,7 @@ async def run_app(
     seats_per_address: int = SEATS_PER_ADDRESS,
     metrics: Address | None = None,
     json_log: bool = False,
+    log_level: int = logging.INFO,
     port: int = 0,
     opens_browser: bool = True,
     demo: "tuple[DemoPlan, bool] | None" = None,
@@ -280,6 +282,7 @@ async def run_app(
         seats_per_address: See `NodeOptions`.
         metrics: See `RunOptions`.
         json_log: See `NodeOptions`.
+        log_level: See `NodeOptions`.
         port: The page's loopback port, or 0 for the previous one if that is free.
         opens_browser: Whether to open the link as well as print it.
         demo: Start at this practice table, with or without guests. The terminal plays the
@@ -297,6 +300,7 @@ async def run_app(
         public=public,
         seats_per_address=seats_per_address,
         json_log=json_log,
+        log_level=log_level,
     )
     node = Node(data_dir, options, keys)
     async with AsyncExitStack() as stack:

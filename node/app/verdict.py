@@ -8,7 +8,7 @@ from node.clock import monotonic_ms
 from node.errors import describe_error, printable_line
 from node.lifecycle.node import AtHome, Joining, Node, Stopped
 from node.lifecycle.open_table import OpenTable
-from node.runtime.reporting import diagnose_table
+from node.runtime.reporting import absent_validators, diagnose_table
 from node.runtime.status_log import STALL_MS
 from node.texts import as_clause
 from node.views.diagnosis import TOO_FEW_VALIDATORS, Cause
@@ -79,4 +79,8 @@ def _table_problem(table: OpenTable) -> str:
     if max(waited_ms, 1000 * table.place.stalled_seconds) < STALL_MS:
         return ""
     reason = "voting is suspended" if runtime.is_suspended else diagnosis.player
-    return f"the table is stuck ({reason}): reconnect its computers, or run {_CONTINUE}"
+    shortfall, _ = absent_validators(runtime)
+    if shortfall or runtime.is_suspended:
+        return f"the table is stuck ({reason}): reconnect its computers, or run {_CONTINUE}"
+    # After an outage, the wait is already long when the quorum is back and starts to vote.
+    return f"play is delayed ({reason}): if this lasts, run {_CONTINUE}"

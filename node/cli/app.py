@@ -49,6 +49,7 @@ def app(
     seats_per_address: int,
     metrics: Address | None,
     log_format: str,
+    log_level: int,
 ) -> None:
     """Open the app in your browser. This is what plain `bitcraps` does.
 
@@ -57,10 +58,10 @@ def app(
     the app is already running, this command only opens it.
     """
     keys = ask_for_passphrase(data_dir)
-    start_stderr_log(as_json=log_format == "json")
+    start_stderr_log(log_level, as_json=log_format == "json")
     run = partial(
         run_app, data_dir, keys, internet, public=proxied, seats_per_address=seats_per_address,
-        metrics=metrics, json_log=log_format == "json",
+        metrics=metrics, json_log=log_format == "json", log_level=log_level,
     )  # fmt: skip
     run_until_ended(partial(run, port=port or 0, opens_browser=not no_browser))
 

@@ -290,7 +290,7 @@ def show(
     follow: bool,
     as_json: bool,
 ) -> None:
-    """Show every message, vote, timeout and decision.
+    """Show every message, vote, timeout, decision and logged warning.
 
     The events of several nodes are merged in causal order: a message is sent before it is received.
     """
@@ -384,7 +384,7 @@ def explain(selection: _Selection, bet: BetId) -> None:
 @log.command()
 @click.argument("file", type=click.Path(path_type=Path))
 @_reads_recordings
-@click.option("--names", is_flag=True, help="Keep the players' real names and addresses.")
+@click.option("--names", is_flag=True, help="Keep real names, addresses and paths.")
 def bundle(selection: _Selection, file: Path, *, names: bool) -> None:
     """Pack recordings into one FILE for a bug report.
 

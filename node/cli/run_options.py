@@ -1,5 +1,6 @@
 """The options of the commands that run a node: its player, its servers and its links."""
 
+import logging
 import math
 from collections.abc import Callable
 from contextlib import ExitStack
@@ -27,12 +28,13 @@ R = TypeVar("R")
 _STRATEGY_NAMES = tuple(
     dict.fromkeys(name for strategies in STRATEGIES.values() for name in strategies)
 )
+_LOG_LEVELS = {"info": logging.INFO, "debug": logging.DEBUG}
 OPTION_SECTIONS = {
     "Options for bots": ("bot", "rolls", "pace"),
     "Options for operators": (
         "listen", "public", "page_port", "relays", "stun", "site", "no_vote", "admit_all",
         "public_url", "proxies", "seats_per_address", "standby", "exit_on_eof", "metrics",
-        "log_format",
+        "log_format", "log_level",
     ),
 }  # fmt: skip
 """The parameters that most players never need, by the title of their section in the help."""
@@ -114,7 +116,7 @@ def _parse_metrics_address(text: str) -> Address:
 
 
 def monitoring_options(command: Callable[..., R]) -> Callable[..., R]:
-    """Add `--metrics` and `--log-format` to a command."""
+    """Add `--metrics`, `--log-format` and `--log-level` to a command. The level is a number."""
     metrics = click.option(
         "--metrics", type=_parse_metrics_address, metavar="ADDRESS",
         help="Serve /health and Prometheus /metrics on HOST:PORT, or on a loopback PORT.",
@@ -123,13 +125,18 @@ def monitoring_options(command: Callable[..., R]) -> Callable[..., R]:
         "--log-format", type=click.Choice(("text", "json")), default="text", show_default=True,
         help="Format of `node.log`, and of standard error if that is not a terminal.",
     )  # fmt: skip
-    return metrics(log_format(command))
+    log_level = click.option(
+        "--log-level", type=click.Choice(tuple(_LOG_LEVELS)), default="info", show_default=True,
+        callback=lambda _context, _option, name: _LOG_LEVELS[name],
+        help="With debug, those logs also show failed dials and other routine failures.",
+    )  # fmt: skip
+    return metrics(log_format(log_level(command)))
 
 
-def start_stderr_log(*, as_json: bool) -> None:
+def start_stderr_log(level: int, *, as_json: bool) -> None:
     """Apply `logging_to_stderr` until the command has ended and its error is reported."""
     stack = click.get_current_context().ensure_object(ExitStack)
-    stack.enter_context(logging_to_stderr(as_json=as_json))
+    stack.enter_context(logging_to_stderr(level, as_json=as_json))
 
 
 def _check_bot(bot: str) -> str:
@@ -220,6 +227,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         internet: InternetOptions,
         proxied: PublicOptions,
         log_format: str,
+        log_level: int,
         metrics: Address | None,
         **rest: object,
     ) -> R:
@@ -233,6 +241,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
                 internet=internet,
                 public=proxied,
                 json_log=log_format == "json",
+                log_level=log_level,
             ),
             bot=bot,
             exit_on_eof=exit_on_eof,
@@ -243,7 +252,7 @@ def run_options(command: Callable[..., R]) -> Callable[..., R]:
         # At a prompt, standard error carries the questions and answers.
         never_asks = click.get_current_context().command.name == "run" or rest.get("unattended")
         if never_asks or not options.is_interactive:
-            start_stderr_log(as_json=options.node.json_log)
+            start_stderr_log(log_level, as_json=options.node.json_log)
         return command(*args, options=options, **rest)
 
     return with_options

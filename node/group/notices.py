@@ -16,7 +16,7 @@ The limit is needed because a remote host can cause a new warning with each lobb
 """
 
 
-def log_warning(text: str) -> None:
+def log_warning(text: Wording) -> None:
     """Log a warning that the player's screen shows."""
     log.warning("warning text=%s", text)
 
@@ -82,8 +82,8 @@ class Notices:
             return
         self._by_topic.pop(topic, None)
         if line:
-            log_warning(shown := printable_line(str(line)))
-            self._events.publish(Notice(shown, is_logged=True))
+            log_warning(line)
+            self._events.publish(Notice(printable_line(str(line)), is_logged=True))
             self._by_topic[topic] = line
         self._events.publish(WarningsChanged())
 

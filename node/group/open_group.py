@@ -109,6 +109,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
         internet: Overrides the table's and the player's settings for internet play.
         adapter: The Bluetooth adapter, or None if the player does not want Bluetooth.
         json_log: Whether `node.log` is written as JSON lines.
+        log_level: The lowest level in `node.log`, as a constant of `logging`.
         public_url: Overrides the group's stored public address, unless it is "".
         unattended: The settings of an unattended server, or None if the node has an owner.
     """
@@ -123,6 +124,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
     internet: InternetOptions = NO_OPTIONS
     adapter: Adapter | None = None
     json_log: bool = False
+    log_level: int = logging.INFO
     public_url: str = ""
     unattended: Unattended | None = None
 

@@ -23,7 +23,7 @@ from node.network.channel import Channel
 from node.network.frames import ServiceFrame
 from node.network.mesh import PAUSE_FACTOR, Mesh
 from node.watched import Watched
-from transport.base import LinkClosed, LinkFault
+from transport.base import LinkClosed, LinkFault, split_remote
 from transport.endpoint import NON_MEMBER_LINKS_MAX
 from transport.link import Link
 
@@ -312,7 +312,9 @@ class Peers:
                     is_valid = frame[0] == ServiceFrame.PRESENCE and await turns.run(receive)
                 if not is_valid:
                     log.info(
-                        "group link closed peer=%s reason=%s", peer.link.remote, "unexpected frame"
+                        "group link closed remote=%s via=%s reason=%s",
+                        *split_remote(peer.link.remote),
+                        "unexpected frame",
                     )
                     return
                 await trio.sleep(max(1 / FRAMES_PER_SECOND, len(frame) / BYTES_PER_SECOND))
@@ -326,7 +328,11 @@ class Peers:
         try:
             presence = parse_presence(frame, peer.link.peer)
         except DecodeError as error:
-            log.info("presence refused peer=%s reason=%s", peer.link.remote, error)
+            log.info(
+                "presence refused remote=%s via=%s reason=%s",
+                *split_remote(peer.link.remote),
+                error,
+            )
             return False
         if peer.presence is None or presence.serial > peer.presence.serial:
             peer.presence = presence

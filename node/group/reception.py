@@ -18,7 +18,7 @@ from node.storage import keystore
 from node.texts import Text, Wording
 from node.views.lobby import AddressView, JoinRequestView
 from node.views.versions import OTHER_RULES_REFUSAL, versions_text
-from transport.base import BROKER_PATH
+from transport.base import BROKER_PATH, split_remote
 from transport.rate_limit import TokenBucket
 
 log = logging.getLogger(__name__)
@@ -125,7 +125,11 @@ class Reception:
             answer = self._receive_computer(peer, presence, venue)
             if not answer.refusal:
                 return answer
-            log.info("newcomer refused peer=%s reason=%s", peer.link.remote, answer.refusal)
+            log.info(
+                "newcomer refused remote=%s via=%s reason=%s",
+                *split_remote(peer.link.remote),
+                answer.refusal,
+            )
             self._refusals[peer] = answer
         return self._refusals[peer]
 

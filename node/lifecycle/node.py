@@ -50,6 +50,7 @@ from node.lifecycle.open_table import MakeRuntime, OpenTable, open_table
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
 from node.network.public_url import NOT_PUBLIC, PublicOptions
+from node.recording.quotes import LogQuotes
 from node.replica.genesis import NONCE_BYTES
 from node.results.result_store import ResultStore
 from node.results.served_games import enter_game
@@ -133,6 +134,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
         internet: Overrides the stored settings for internet play.
         public: The public address for phones, and its proxy.
         json_log: Write `node.log` as JSON lines.
+        log_level: The lowest level in `node.log`, as a constant of `logging`.
         unattended: The settings of an unattended server, or None if the node has an owner.
     """
 
@@ -146,6 +148,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
     internet: InternetOptions = NO_OPTIONS
     public: PublicOptions = NOT_PUBLIC
     json_log: bool = False
+    log_level: int = logging.INFO
     unattended: Unattended | None = None
 
 
@@ -195,6 +198,7 @@ class Node:
         self.decisions = Watched(0)
         self._keys, self._make_runtime = keys, make_runtime
         self._results: ResultStore | None = None
+        self._quotes = LogQuotes()
         self._activity = Watched[_Activity | None](None)
 
     @asynccontextmanager
@@ -208,7 +212,7 @@ class Node:
             OperatorError: The directory cannot be used. Or a lobby or table failed on a node
                 that has no Home screen to return to; that error is inside an exception group.
         """
-        with lock_data_dir(self.data_dir.root) as lock:
+        with lock_data_dir(self.data_dir.root) as lock, self._quotes.collecting():
             try:
                 write_mark(self.data_dir)
                 if self.options.has_home and self.data_dir.setting_aside.exists():
@@ -286,7 +290,7 @@ class Node:
             approves=options.approves, confirms=options.confirms, internet=options.internet,
             adapter=self.adapter if self.uses_bluetooth.value else None, json_log=options.json_log,
             seats_per_address=options.seats_per_address, public_url=options.public.url,
-            unattended=options.unattended,
+            unattended=options.unattended, log_level=options.log_level,
         )  # fmt: skip
         group = OpenGroup(player, group_id, self.results, self.events, self.notices)
         self.notices.warn_of_copy("")
@@ -388,7 +392,7 @@ class Node:
         else:  # No server may delete a game that a person has opened.
             self.results.unmark_served(group.id, table.descriptor.continues or table.chain_id)
         async with open_table(
-            group, table, takes_seat=takes_seat, make_runtime=self._make_runtime
+            group, table, self._quotes, takes_seat=takes_seat, make_runtime=self._make_runtime
         ) as opened:
             if (internet := opened.runtime.mesh.internet) is not None:
                 self.notices.tell_once(internet.notice)

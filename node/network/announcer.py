@@ -8,7 +8,7 @@ import trio
 from consensus.crypto.signing import Signer
 from node.clock import wall_clock_ms
 from node.network.address_book import AddressBook
-from node.network.interfaces import ADDRESS_POLL_SECONDS, current_addresses
+from node.network.interfaces import ADDRESS_POLL_SECONDS, current_addresses, listing_failure
 from node.network.mesh import Mesh
 from transport.base import Address
 from transport.wakeup import wait_for_tick
@@ -57,7 +57,8 @@ class AddressAnnouncer:
             listen: The address on which this node listens.
             public: The configured public hosts.
         """
-        previous = set(current_addresses(listen, ()))
+        known = current_addresses(listen, ())
+        previous = set(known)
         online_ms = wall_clock_ms()
         while True:
             if local := current_addresses(listen, ()):
@@ -65,6 +66,10 @@ class AddressAnnouncer:
                 if has_moved or wall_clock_ms() - online_ms > OUTAGE_MS_MIN:
                     self._mesh.redial_all(has_moved=has_moved)
                 previous, online_ms = set(local), wall_clock_ms()
+            elif error := listing_failure():  # That says nothing about the network.
+                log.warning("cannot list the network addresses reason=%s", error.strerror)
+                local = known
+            known = local
             hosts = frozenset(address.host for address in local if not address.is_loopback)
             self.local_hosts = frozenset(host for host in hosts if ":" not in host) or hosts
             external = (self._external_address,) if self._external_address is not None else ()

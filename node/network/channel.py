@@ -8,7 +8,7 @@ from dataclasses import dataclass
 import trio
 
 from node.network.frames import ServiceFrame
-from transport.base import BROKER_PATH, LinkClosed, LinkFault
+from transport.base import BROKER_PATH, LinkClosed, LinkFault, split_remote
 from transport.link import IDLE_TIMEOUT_SECONDS, TIMEOUT_POLL_SECONDS, Link
 
 log = logging.getLogger(__name__)
@@ -206,5 +206,5 @@ class Channel:
 
     def close(self, reason: str) -> None:
         """Schedule the link to close. Does not block, and may be called from any task."""
-        log.info("link closed remote=%s reason=%s", self.link.remote, reason)
+        log.info("link closed remote=%s via=%s reason=%s", *split_remote(self.link.remote), reason)
         self.scope.cancel()

@@ -15,7 +15,7 @@ from typing_extensions import override
 
 from node.network.frames import ServiceFrame
 from node.network.peer import PeerState
-from transport.base import LinkClosed, LinkFault, MonitoredPath, PathInfo
+from transport.base import THROUGH, LinkClosed, LinkFault, MonitoredPath, PathInfo
 from transport.link import Link
 
 HEADER_BYTES = 34
@@ -111,7 +111,7 @@ class ForwardedCarrier(MonitoredPath):
     @property
     def remote(self) -> str:
         """A description of the remote end for log lines."""
-        return f"through {self._name}"
+        return THROUGH + self._name
 
     @property
     @override

@@ -222,6 +222,18 @@ def _interfaces() -> Mapping[str, Sequence[Any]]:
     return {}
 
 
+def listing_failure() -> OSError | None:
+    """Return the error if a lack of file descriptors or memory hides this computer's addresses."""
+    import psutil
+
+    try:
+        psutil.net_if_addrs()
+    except OSError as error:
+        if error.errno in {errno.EMFILE, errno.ENFILE, errno.ENOMEM, errno.ENOBUFS}:
+            return error
+    return None
+
+
 def is_on_local_network(host: str) -> bool:
     """Return True if the IP address `host` is private, or in a subnet of one of the interfaces.
 

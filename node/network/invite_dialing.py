@@ -1,5 +1,6 @@
 """Open a group link to the sender of an invite (PROTOCOL 15.5)."""
 
+import logging
 import operator
 from collections.abc import Mapping
 from contextlib import suppress
@@ -18,6 +19,8 @@ from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import dial, dial_first
 from transport.link import NO_CHAIN, Link, open_link
 
+log = logging.getLogger(__name__)
+
 
 async def dial_inviter(
     keys: Keys,
@@ -35,9 +38,11 @@ async def dial_inviter(
     is_host = partial(operator.eq, invite.host)
 
     async def dial_one(text: str) -> Link:
+        address = parse_address(text)
         try:
-            return await dial(parse_address(text), credentials, invite.group, is_host, counters)
+            return await dial(address, credentials, invite.group, is_host, counters)
         except LinkRefused as error:
+            log.debug("dial failed remote=%s reason=%s", address, error)
             failures[text] = error
             raise
 

@@ -45,6 +45,7 @@ from transport.base import (
     LinkRefused,
     PathInfo,
     parse_address,
+    split_remote,
 )
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import LinkListener, dial, dial_first
@@ -393,7 +394,7 @@ class Mesh:
             return
         peer.banned_until = trio.current_time() + BAN_SECONDS
         peer.counters.bans += 1
-        log.warning("peer banned temporarily peer=%d name=%s reason=%s", index, peer.name, reason)
+        log.warning("peer banned temporarily peer=%s reason=%s", peer.name, reason)
         peer.disconnect(reason)
 
     def throttle(self, peers: Collection[int]) -> None:
@@ -414,7 +415,7 @@ class Mesh:
             elif now >= since + BACKLOG_SECONDS_MAX and not peer.has_room(
                 INBOX_FRAMES_MAX // 2, INBOX_BYTES_MAX // 2
             ):
-                log.warning("backlog discarded peer=%d name=%s", index, peer.name)
+                log.warning("backlog discarded peer=%s", peer.name)
                 peer.disconnect("it sent more than its work budget allows")
                 del self._backlog_since[index]
 
@@ -557,10 +558,11 @@ class Mesh:
         async def dial_one(text: str) -> Link:
             # Addresses from a join request were approved, and a lossy path needs the full attempt.
             is_trusted = text == verified or not are_announced
+            address = parse_address(text)
             try:
-                return await self._dial(peer.identity, parse_address(text), is_trusted=is_trusted)
+                return await self._dial(peer.identity, address, is_trusted=is_trusted)
             except LinkRefused as error:
-                log.debug("dial failed peer=%d address=%s reason=%s", peer.index, text, error)
+                log.debug("dial failed peer=%s remote=%s reason=%s", peer.name, address, error)
                 raise
 
         return await self.run_link_attempt(peer, dial_first(addresses, dial_one), dialed=True)
@@ -589,7 +591,7 @@ class Mesh:
         peer = self.peers_by_identity.get(identity)
         if self.is_relay_only or (peer is not None and peer.is_direct):
             return
-        with self._surviving_link_errors(str(address)):
+        with self._surviving_link_errors(None if peer is None else peer.name, address):
             link = await self._dial(identity, address, is_trusted=False)
             async with contextlib.aclosing(link):
                 await self._serve(link, dialed=True)
@@ -601,18 +603,20 @@ class Mesh:
         )
 
     @contextlib.contextmanager
-    def _surviving_link_errors(self, peer: int | str) -> Iterator[None]:
+    def _surviving_link_errors(
+        self, name: str | None, address: Address | None = None
+    ) -> Iterator[None]:
         """Catch and log every exception from a link, so that a link cannot crash the node.
 
-        `peer` is the slot or address that appears in the log.
+        The log gets the peer's `name` and `address`, if they are known.
         """
         try:
             yield
         except LinkRefused as error:
-            log.debug("no link opened peer=%s reason=%s", peer, error)
+            log.debug("no link opened peer=%s remote=%s reason=%s", name, address, error)
         except Exception:
             self.counters.faults[LinkFault.CRASHED] += 1
-            log.exception("link failed peer=%s", peer)
+            log.exception("link failed peer=%s remote=%s", name, address)
 
     def send_now(self, identity: bytes, frame: bytes) -> bool:
         """Send a frame to a member at once. Return False if it has no link or a long send queue."""
@@ -630,7 +634,7 @@ class Mesh:
     ) -> float:
         """Open a link and run it until it closes. Return its lifetime in seconds, 0 on failure."""
         opened_at = math.inf
-        with self._surviving_link_errors(peer.index):
+        with self._surviving_link_errors(peer.name):
             async with contextlib.aclosing(await opening) as link:
                 opened_at = trio.current_time()
                 if dialed:
@@ -653,10 +657,10 @@ class Mesh:
             old = peer.channel
         # After a restart of the peer the old link is dead. If it is not, `Peers` finds the copy.
         if old is not None and old.link.peer_static == link.peer_static and old.outranks(channel):
-            log.debug("link refused peer=%d reason=a better link exists", peer.index)
+            log.debug("link refused peer=%s reason=%s", peer.name, "a better link exists")
             return
         if reason := peer.refuse_new_link():
-            log.info("link refused peer=%d reason=%s", peer.index, reason)
+            log.info("link refused peer=%s reason=%s", peer.name, reason)
             return
         channel.scope.deadline = _grant_link_time(peer)
         if old is not None:
@@ -677,7 +681,7 @@ class Mesh:
             self.nat.on_direct_link(peer, channel, dialed=dialed)
         peer.counters.links += 1
         self._record_link_change(peer, up=True)
-        log.info("link up peer=%d name=%s remote=%s", peer.index, peer.name, link.remote)
+        log.info("link up peer=%s remote=%s via=%s", peer.name, *split_remote(link.remote))
         try:
             with channel.scope:
                 async with trio.open_nursery() as nursery:
@@ -706,7 +710,7 @@ class Mesh:
             peer.check_speed(channel)
             if peer.is_slow != was_slow:
                 was_slow = not was_slow
-                log.info("link speed changed peer=%d slow=%s", peer.index, was_slow)
+                log.info("link speed changed peer=%s slow=%s", peer.name, was_slow)
                 self._record_link_change(peer, up=True)
             if channel.via and self._credentials.identity < peer.identity and not peer.discharged:
                 self._compare_paths(peer, channel)
@@ -740,7 +744,7 @@ class Mesh:
                     peer.drained = trio.Event()
                     await peer.drained.wait()
         except LinkClosed as error:
-            log.info("link down peer=%d name=%s reason=%s", peer.index, peer.name, error)
+            log.info("link down peer=%s reason=%s", peer.name, error)
             if peer.channel is not None and peer.channel.has_stalled(error.fault):
                 peer.stalled_at = (peer.stalled_at[1], trio.current_time())
 
@@ -773,7 +777,7 @@ class Mesh:
         """
         result = self._book.receive_announcement(frame[1:], trio.current_time())
         if isinstance(result, str):
-            log.info("announcement refused peer=%d reason=%s", peer.index, result)
+            log.info("announcement refused peer=%s reason=%s", peer.name, result)
             return False
         if result is not None:
             self.spread_announcement(result, frame, source=peer)

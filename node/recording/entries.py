@@ -33,6 +33,7 @@ from consensus.protocol.effects import (
     VoteLogged,
 )
 from consensus.vss.dealing import redact_plaintext
+from node.errors import without_secrets
 from node.game.params import PLAYERS_MAX
 from node.replica.replica import Setup
 
@@ -93,7 +94,7 @@ _SINGLE_ARGUMENT_KINDS = {
 
 def describe_error(error: BaseException | None) -> str:
     """Format an exception for storage in an entry; return "" for None."""
-    return "" if error is None else f"{type(error).__name__}: {error}"
+    return "" if error is None else f"{type(error).__name__}: {without_secrets(str(error))}"
 
 
 class RunStart(Record, frozen=True, tag=RUN_START):

@@ -16,7 +16,7 @@ import shutil
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
@@ -58,27 +58,35 @@ GROUPS_MAX = 256
 
 Beyond this limit, new messages are grouped only by their logger and format string.
 """
+PACKAGES = ("node", "transport")
+"""The loggers that may write at debug level. Libraries would log invites and tokens there."""
 _STDERR_DESCRIPTOR = 2
 _VARIABLE_PARTS = re.compile(
     r"\[[^]\[]*\]:\d+|(?<!\d)\d+(\.\d+){3}:\d+|\b(?=[a-f]*\d)[0-9a-f]{3,}\b"
 )
 """Matches the parts ignored when grouping messages: addresses, long numbers and keys.
 
-Short numbers, such as a peer's slot, do not match.
+Short numbers, such as the one in the name "player 2", do not match.
 """
 
 
 _FIELD = re.compile(r" (\w+)=%[-+.0-9]*([sdfr])(?= |$)", re.ASCII)
-"""Matches a field in a log format string, such as ` peer=%d`."""
+"""Matches a field in a log format string, such as ` peer=%s`."""
 _BARE_VALUE = re.compile(r'[^\s"=\\]+')
 _PAIR = re.compile(r'(?<!\S)(\w+)=("(?:[^"\\]|\\.)*"|[^\s"=]+)')
 """Matches a name and its value in a line of logfmt."""
+
+
+def without_variable_parts(text: str) -> str:
+    """Return what similar messages have in common: all but addresses, long numbers and keys."""
+    return _VARIABLE_PARTS.sub("", text)
 
 
 def _fields_of(record: logging.LogRecord) -> dict[str, object]:
     """Return a record's time, level, logger and event, followed by its named values.
 
     Unless each value has a name of its own, as in a library's message, the whole text is the event.
+    A value of None is left out.
     """
     timestamp = datetime.fromtimestamp(record.created, UTC).isoformat(timespec="milliseconds")
     fields: dict[str, object] = {
@@ -92,7 +100,8 @@ def _fields_of(record: logging.LogRecord) -> dict[str, object]:
     if values and len(values) == len(conversions) and fields.keys().isdisjoint(conversions):
         fields["event"] = _FIELD.sub("", str(record.msg))
         for (name, conversion), value in zip(conversions.items(), values, strict=True):
-            fields[name] = repr(value) if conversion == "r" else value
+            if value is not None:
+                fields[name] = repr(value) if conversion == "r" else _plain(value)
     if repeats := getattr(record, "repeats", 0):
         fields["times"] = repeats
     elif record.exc_info:
@@ -100,9 +109,14 @@ def _fields_of(record: logging.LogRecord) -> dict[str, object]:
     return fields
 
 
+def _plain(value: object) -> object:
+    """Return a number as it is, and else its text. JSON would make a list of an `Address`."""
+    return value if isinstance(value, int | float) else str(value)
+
+
 def _to_json(value: object) -> str:
     """Return JSON with only printable characters, so that a peer's text cannot forge a line."""
-    text = json.dumps(value, default=str, ensure_ascii=False)
+    text = json.dumps(value, ensure_ascii=False)
     return "".join(char if char.isprintable() else json.dumps(char)[1:-1] for char in text)
 
 
@@ -190,7 +204,7 @@ class CollapsingHandler(logging.Handler):
         if text.startswith(MILESTONE_PREFIXES):
             super().emit(record)
             return
-        key = record.name, _VARIABLE_PARTS.sub("", text)
+        key = record.name, without_variable_parts(text)
         if key not in self._groups and len(self._groups) >= GROUPS_MAX:
             key = record.name, record.msg
         if (group := self._groups.get(key)) is None:
@@ -289,19 +303,29 @@ def _is_standard_error(path: Path) -> bool:
 
 @contextmanager
 def handling(handler: logging.Handler, level: int, *, as_json: bool) -> Iterator[None]:
-    """Pass all records at `level` and above to `handler` during a `with` block, then close it."""
+    """Pass all records at `level` and above to `handler` during a `with` block, then close it.
+
+    Only `PACKAGES` pass records below `INFO`.
+    """
     handler.setFormatter(_Formatter(as_json=as_json))
     handler.setLevel(level)
+    handler.addFilter(_is_no_debug_line_of_a_library)
     root = logging.getLogger()
-    previous_level = root.level
-    root.addHandler(handler)
-    root.setLevel(min(level, previous_level))
-    try:
+    levels = {root: max(level, logging.INFO)}
+    if level < logging.INFO:
+        levels |= {logging.getLogger(package): level for package in PACKAGES}
+    with ExitStack() as stack:
+        stack.callback(handler.close)
+        stack.callback(root.removeHandler, handler)
+        root.addHandler(handler)
+        for logger, wanted in levels.items():
+            stack.callback(logger.setLevel, logger.level)
+            logger.setLevel(min(wanted, logger.getEffectiveLevel()))
         yield
-    finally:
-        root.setLevel(previous_level)
-        root.removeHandler(handler)
-        handler.close()
+
+
+def _is_no_debug_line_of_a_library(record: logging.LogRecord) -> bool:
+    return record.levelno >= logging.INFO or record.name.partition(".")[0] in PACKAGES
 
 
 def log_failure(error: BaseException) -> None:

@@ -1,16 +1,18 @@
 """Notes: what a node observes beside its replica, as evidence for `bitcraps log`.
 
-A note has slots, numbers and words from the source code, but never a name or an address. A problem
-report can therefore include it unchanged.
+A note has slots, numbers and words from the source code. Only `Logged.values` can also have a name,
+an address or a path, so a problem report can include everything else unchanged.
 """
 
 import enum
 from collections.abc import Callable, Iterable
+from itertools import zip_longest
 from typing import Annotated, TypeAlias
 
 import msgspec
 from msgspec import Meta
 
+from node.errors import printable_line
 from node.game.params import PLAYERS_MAX
 
 SAMPLE_SECONDS = 2
@@ -18,10 +20,15 @@ SAMPLE_SECONDS = 2
 LOSS_MEMORY_SECONDS = 15
 """For this long after a loss, samples without one are recorded too, so that the rate is right."""
 WORD_CHARS_MAX = 200
+QUOTE_CHARS_MAX, VALUES_MAX = 400, 12
+"""The limits on a quoted log line. The node's own messages, without a traceback, are smaller."""
+OMITTED = "…"
+"""Stands for a private or secret part of a quoted log line, and for the end of a long one."""
 PINGS_MAX = 128
 """The most phones that a node pings in one sample. Those of a hall therefore take turns."""
 _Count: TypeAlias = Annotated[int, Meta(ge=0, lt=1 << 32)]
 _Word: TypeAlias = Annotated[str, Meta(max_length=WORD_CHARS_MAX)]
+_Phrase: TypeAlias = Annotated[str, Meta(max_length=QUOTE_CHARS_MAX)]
 _Slots: TypeAlias = Annotated[bytes, Meta(max_length=PLAYERS_MAX // 8 + 1)]
 """A result of `pack_slots`. With a bit for each slot, a whole hall takes less than a kilobyte."""
 
@@ -71,11 +78,43 @@ class Moved(_Note, frozen=True, tag="moved"):
     """The node is closing this table for one that continues its game."""
 
 
-class ErrorsLogged(_Note, frozen=True, tag="logged-error"):
-    """The node has logged `count` errors of one type, and has kept running."""
+class Level(enum.StrEnum):
+    """The level of a log line. `ERROR` includes critical lines."""
 
-    error: _Word
-    count: _Count
+    INFO = "info"
+    WARNING = "warning"
+    ERROR = "error"
+
+
+class Logged(_Note, frozen=True, tag="log"):
+    """The node has logged a line, or `count` similar lines of which this is the first.
+
+    The line is split like a template string (PEP 750): each of `values` follows one of `strings`.
+
+    Attributes:
+        level: The line's level.
+        strings: The parts that come from the source code or the catalog of messages.
+        values: The parts in between. Any text among them may be private, and may come from a peer.
+        code: The code of the `Text` that the line has, if any.
+        count: The number of lines.
+        ago_ms: How long before this note the first line was logged.
+        span_ms: The time from the first line to the last.
+    """
+
+    level: Level
+    strings: Annotated[tuple[_Phrase, ...], Meta(max_length=VALUES_MAX + 1)]
+    values: Annotated[tuple[_Phrase | int, ...], Meta(max_length=VALUES_MAX)] = ()
+    code: _Word = ""
+    count: _Count = 1
+    ago_ms: _Count = 0
+    span_ms: _Count = 0
+
+    @property
+    def text(self) -> str:
+        """The line, cut to `QUOTE_CHARS_MAX` and safe to print even if the note is forged."""
+        pairs = zip_longest(self.strings, self.values, fillvalue="")
+        text = "".join(f"{string}{value}" for string, value in pairs)
+        return printable_line(text[:QUOTE_CHARS_MAX]) + OMITTED * (len(text) > QUOTE_CHARS_MAX)
 
 
 class Contact(enum.StrEnum):
@@ -118,7 +157,7 @@ class PhonesRefused(_Note, frozen=True, tag="phones-refused"):
 
 
 Note: TypeAlias = (
-    Packets | ComputerChanged | Signaled | ErrorsLogged | PhonesChanged | TapsLate | Rolled
+    Packets | ComputerChanged | Signaled | Logged | PhonesChanged | TapsLate | Rolled
     | PhonesRefused | Suspended | Moved
 )  # fmt: skip
 RecordNote: TypeAlias = Callable[[Note], None]

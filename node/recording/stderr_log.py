@@ -88,7 +88,7 @@ class _NoticeStream(LogStream):
 
 
 @contextmanager
-def logging_to_stderr(*, as_json: bool) -> Iterator[None]:
+def logging_to_stderr(level: int = logging.INFO, *, as_json: bool) -> Iterator[None]:
     """Make standard error a log during a `with` block, unless it is a terminal or already a log."""
     descriptor = None
     with suppress(io.UnsupportedOperation):
@@ -99,7 +99,7 @@ def logging_to_stderr(*, as_json: bool) -> Iterator[None]:
     handler = _StderrHandler(descriptor)
     try:
         with (
-            handling(handler, logging.INFO, as_json=as_json),
+            handling(handler, level, as_json=as_json),
             _NoticeStream(handler) as stream,
             redirect_stderr(stream),
         ):

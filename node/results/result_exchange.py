@@ -246,7 +246,7 @@ class ResultExchange:
             if outcome is not None and self._store.verified(chain_id) == stored:
                 break
         if isinstance(outcome, str):
-            log.info("result refused peer=%s reason=%s", peer[:4].hex(), outcome)
+            log.info("result refused key=%s reason=%s", peer[:4].hex(), outcome)
             return
         started = time.perf_counter()
         try:

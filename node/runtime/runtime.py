@@ -568,7 +568,9 @@ class ProtocolRuntime:
     def _report_fault(self, peer: PeerId, fault: str, now: Now) -> None:
         """Count and log a protocol fault by `peer`, and ban the peer if it has too many."""
         self.counters.count_fault(fault)
-        log.warning("fault peer=%d reason=%s", peer, fault)
+        members = self.book.members
+        name = members[peer][1] if peer < len(members) else None
+        log.warning("fault peer=%s reason=%s", name, fault)
         if self._fault_meters[peer].record_fault(now.mono_ms):
             reason = f"{FAULTS_PER_MINUTE_MAX} faults in a minute, last: {fault}"
             self.mesh.ban_temporarily(peer, reason)

@@ -14,6 +14,7 @@ import msgspec
 from node import __version__
 from node.clock import monotonic_ms, wall_clock_ms
 from node.recording.entries import Input, InputKind
+from node.recording.quotes import Anonymous
 from node.recording.recorder import RecordingTape
 from node.recording.ring_buffer import newest_entry
 from node.recording.run_summary import Stall
@@ -70,7 +71,7 @@ class StatusLog:
         last, self._last = self._last, sample
         jump_ms = (sample.wall_ms - last.wall_ms) - (sample.mono_ms - last.mono_ms)
         if abs(jump_ms) >= CLOCK_JUMP_MS:
-            reason = "the clock was set or the computer slept"
+            reason = Anonymous("the clock was set or the computer slept")
             log.warning("clock jumped seconds=%+d reason=%s", jump_ms // 1000, reason)
         self._log_stall(last, sample)
         if sample.mono_ms - self._reported_ms >= PROGRESS_INTERVAL_MS:
@@ -96,7 +97,8 @@ class StatusLog:
             and sample.cause is not Cause.PLAYERS
         ):
             self._stalled = True
-            log.warning("stall height=%d reason=%s", sample.height, sample.reason)
+            cause = Anonymous(sample.cause.value)
+            log.warning("stall height=%d cause=%s reason=%s", sample.height, cause, sample.reason)
 
 
 def is_blocked(runtime: ProtocolRuntime) -> bool:

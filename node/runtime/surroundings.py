@@ -1,27 +1,23 @@
-"""Notes on a node's surroundings: lost packets, its computer's network, and errors it survives."""
+"""Notes on a node's surroundings: lost packets, its computer's network, and its own warnings."""
 
-import logging
 import math
-import os
 from collections import Counter
 from collections.abc import Callable
 from dataclasses import dataclass
 
 import trio
-from typing_extensions import override
 
 from node.network.channel import Channel
 from node.recording.clock_log import SteadyClock
 from node.recording.notes import (
     LOSS_MEMORY_SECONDS,
     SAMPLE_SECONDS,
-    WORD_CHARS_MAX,
     Change,
     ComputerChanged,
-    ErrorsLogged,
     Packets,
     RecordNote,
 )
+from node.recording.quotes import LogQuotes
 from node.runtime.runtime import ProtocolRuntime
 from transport.base import PacketCounts
 from transport.wakeup import wait_for_tick
@@ -57,24 +53,6 @@ class Tally:
             self._due_at = trio.current_time() + TALLY_SECONDS
             for key, count in [*counts.items()]:  # A thread may still be adding to it.
                 write(key, count)
-
-
-class _ErrorCounter(logging.Handler):
-    """Counts logged errors by type and logger. Their messages may have names and addresses."""
-
-    def __init__(self) -> None:
-        super().__init__(logging.ERROR)
-        self.tally = Tally()
-
-    @override
-    def emit(self, record: logging.LogRecord) -> None:
-        if record.levelno == logging.CRITICAL:  # It ends the run, whose last entry has the error.
-            return
-        error = record.exc_info[1] if record.exc_info else None
-        kind = "an error" if error is None else type(error).__name__
-        if isinstance(error, OSError) and error.errno:
-            kind = os.strerror(error.errno)
-        self.tally.add(f"{kind} in {record.name}"[:WORD_CHARS_MAX])
 
 
 @dataclass
@@ -131,24 +109,16 @@ class _Sampler:
             self._record(Packets(peer, *added))
 
 
-async def watch_surroundings(runtime: ProtocolRuntime, record: RecordNote) -> None:
+async def watch_surroundings(
+    runtime: ProtocolRuntime, quotes: LogQuotes, record: RecordNote
+) -> None:
     """Take a sample every `SAMPLE_SECONDS`, and record what is notable, until cancelled."""
-
-    def record_errors(error: str, count: int) -> None:
-        record(ErrorsLogged(error, count))
-
-    sampler, errors = _Sampler(runtime, record), _ErrorCounter()
-    # With a handler on the root logger, a program that embeds a node could not use `basicConfig`.
-    loggers = [logging.getLogger(package) for package in ("node", "transport")]
-    for logger in loggers:
-        logger.addHandler(errors)
+    sampler = _Sampler(runtime, record)
     try:
         while True:
             sampler.sample_computer()
             sampler.sample_links()
-            errors.tally.report(record_errors)
+            quotes.report(record)
             await wait_for_tick(SAMPLE_SECONDS)
     finally:
-        for logger in loggers:
-            logger.removeHandler(errors)
-        errors.tally.report(record_errors, is_last=True)
+        quotes.report(record, is_last=True)

@@ -123,11 +123,11 @@ def member_notices(view: TableView) -> list[str]:
     ):  # fmt: skip
         if names:
             texts.append(f"{some_names(names)} {predicates[len(names) > 1]}.")
-    return [*texts, *member_warnings(view), *table_notices(view)]
+    return [*texts, *member_warnings(view), *member_questions(view), *table_notices(view)]
 
 
 def member_warnings(view: TableView) -> list[str]:
-    """Return the notices about members that cheat or are lost, and about those who wait to join."""
+    """Return the notices about members that cheat or are lost."""
     texts = [
         f"{conviction_text(player.name, player.offence, votes=player.votes)}."
         for player in view.players
@@ -138,7 +138,12 @@ def member_warnings(view: TableView) -> list[str]:
         for player in view.players
         if (player.votes or player.wants_vote) and player.inactive
     ]
-    texts += [join_request_text(request, view.buy_in) for request in view.join_requests]
+    return texts
+
+
+def member_questions(view: TableView) -> list[str]:
+    """Return the questions about those who wait to join, or for a seat."""
+    texts = [join_request_text(request, view.buy_in) for request in view.join_requests]
     return [*texts, *seat_questions(view)]
 
 

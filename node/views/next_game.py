@@ -189,4 +189,4 @@ def next_game_text(view: NextGameView) -> str:
         verb = "is" if len(view.absent) == 1 else "are"
         advice = f"Wait, or type `continue` to go on without {absent}."
         return f"{absent} {verb} disconnected. {notes}{advice}"
-    return f"The game is stuck. {notes}Wait, or type `continue` to go on at a new table."
+    return f"Play has not resumed yet. {notes}Wait, or type `continue` to go on at a new table."

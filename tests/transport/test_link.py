@@ -698,4 +698,6 @@ def test_rejected_handshake_logs_one_line_with_the_peer_and_the_reason(
     trio.run(main, clock=MockClock(autojump_threshold=0))
     (line,) = [record.getMessage() for record in caplog.records]
     peer_id = STRANGER.identity.public_key[:8].hex()
-    assert re.fullmatch(rf"link refused peer=\S+ reason={LinkFault.NOT_ON_ROSTER}: {peer_id}", line)
+    assert re.fullmatch(
+        rf"link refused remote=\S+ via=None reason={LinkFault.NOT_ON_ROSTER}: {peer_id}", line
+    )

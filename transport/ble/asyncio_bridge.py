@@ -142,7 +142,7 @@ class BleConnection:
             while True:
                 await self._write(await self._outgoing.get())
         except Exception:  # Each platform raises different errors for a broken connection.
-            log.debug("bluetooth write failed remote=%s", self.remote, exc_info=True)
+            log.debug("bluetooth write failed remote=%s", self._device.address, exc_info=True)
             self.close()
 
     async def _run(self) -> None:

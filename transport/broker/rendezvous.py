@@ -19,7 +19,7 @@ from typing import NamedTuple, NoReturn
 
 import trio
 
-from transport.base import LinkFault, LinkRefused
+from transport.base import THROUGH, LinkFault, LinkRefused
 from transport.broker.envelope import (
     NONCE_BYTES,
     OPEN,
@@ -306,7 +306,7 @@ class Rendezvous:
     def _carrier(self, stream: BrokeredStream) -> StreamCarrier:
         def remote() -> str:
             route = self._route(stream) or max(self._brokers, key=lambda broker: broker.failed_at)
-            return f"through relay {route.url.host}"
+            return f"{THROUGH}relay {route.url.host}"
 
         return StreamCarrier(stream, remote)
 

@@ -316,7 +316,7 @@ class DatagramStream(trio.abc.AsyncResource):
                         self._reliable.read(trio.current_time())
         except Exception:
             # No task awaits this one, and an error here must end only this stream (PROTOCOL 14).
-            log.exception("UDP stream failed remote=%s", self._remote[:2])
+            log.exception("UDP stream failed remote=%s", Address(*self._remote[:2]))
         finally:
             self.abort()
             self._socket.close()
@@ -354,7 +354,7 @@ class DatagramStream(trio.abc.AsyncResource):
                 self._socket = sockets.UdpSocket(self._family, local, self._remote)
             except OSError:  # The listener was bound to the old local address only.
                 self._is_broken = True
-        log.info("link migrated remote=%s local=%s", self._remote[:2], self._local_host)
+        log.info("link migrated remote=%s local=%s", Address(*self._remote[:2]), self._local_host)
         self._reliable.reset_path(now)
 
 
@@ -630,7 +630,7 @@ class UdpListener:
         except OSError as error:
             log.warning(
                 "cannot open a socket for a UDP stream remote=%s reason=%s",
-                remote[:2],
+                Address(*remote[:2]),
                 error.strerror,
             )
             return None

@@ -117,6 +117,7 @@ def test_partition_is_reported_with_its_sides_times_heights_and_views(session: S
     assert [incident_to_dict(each, summary.table) for each in summary.incidents] == [
         {
             "kind": "partition",
+            "is_possible": False,
             "nodes": list(NAMES),
             "slots": list(EVERYONE),
             "sides": [["anna", "carla"], ["ben", "dan"]],
@@ -330,8 +331,8 @@ def test_incidents_are_listed_by_the_time_that_they_cost(session: Session) -> No
         session.partition([slot], period)
         session.stall([slot], period)
     lines = session.summary().text.splitlines()[2:4]
-    assert "lost 7.0 s   partition         the network separated dan" in lines[0]
-    assert "lost 4.0 s   partition         the network separated ben" in lines[1]
+    assert "lost 7.0 s   partition          the network separated dan" in lines[0]
+    assert "lost 4.0 s   partition          the network separated ben" in lines[1]
 
 
 def test_silence_of_a_member_without_a_recording_is_listed_before_mildly_slow_disks(

@@ -1,6 +1,7 @@
 """Running nodes record the evidence from which the summary names a cause."""
 
 import errno
+import json
 import logging
 import os
 import signal
@@ -21,10 +22,13 @@ from node.analysis.traffic import read_traffic
 from node.app.signals import run_until_ended
 from node.errors import OperatorError
 from node.game.operations import Sit
+from node.group.notices import log_warning
+from node.network.invite import Invite, format_invite
 from node.recording import ring_buffer
-from node.recording.notes import Contact, PhonesChanged, PhonesRefused
+from node.recording.notes import Contact, Level, Logged, PhonesChanged, PhonesRefused
 from node.storage import sqlite_connection
 from node.storage.keystore import Keys
+from node.texts import Text
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 from tests.node.web.guest_host import hosting_lobby, hosting_table
 
@@ -112,18 +116,59 @@ async def test_exception_beside_the_table_is_no_clean_stop(
 
 
 @pytest.mark.posix("sends SIGTERM")
-def test_signal_and_logged_error_are_named_without_the_error_s_message(tmp_path: Path) -> None:
+def test_signal_and_the_error_logged_just_before_it_are_named(tmp_path: Path) -> None:
     async def main() -> None:
         async with hosting_table(tmp_path) as host:
             await host.table.runtime.submit([Sit(0)])
-            logging.getLogger("node").error("Cleo", exc_info=OSError(errno.EMFILE, "Cleo"))
+            logging.getLogger("node").error("failed", exc_info=OSError(errno.EMFILE, ""))
             signal.raise_signal(signal.SIGTERM)
             await trio.sleep_forever()
 
     run_until_ended(main)
     assert "stopped by SIGTERM" in (text := summary_text(tmp_path))
-    assert "ran out of file descriptors" in text
-    assert "Cleo" not in text
+    assert "logged: failed error=Too many open files" in text
+
+
+async def test_bundle_quotes_warnings_without_private_values_and_never_an_invite(
+    tmp_path: Path, log: LogCommand
+) -> None:
+    invite = format_invite(Invite(bytes(16), bytes(32), bytes(16), ("192.0.2.1:7000",)))
+    private = "Stranger", "198.51.100.7", "nas.example", "My Files"
+    async with hosting_table(data := tmp_path / "data") as host:
+        name = host.table.runtime.book.members[0][1]
+        log_warning(Text("copy_of_peer", {"name": name}))
+        log_warning(f"{' '.join(private)} {invite}")
+        error = OSError(errno.EMFILE, "", "/srv/My Files")
+        logging.getLogger("node").error("failed", exc_info=error)
+    for options in (), ("--names",):
+        bundle = tmp_path / f"{len(options)}.zip"
+        await trio.to_thread.run_sync(log, "bundle", bundle, data, *options)
+        with ZipFile(bundle) as archive:
+            content = b"".join(map(archive.read, archive.namelist()))
+        assert {text.encode() in content for text in private} == {bool(options)}
+        assert invite[-22:].encode() not in content
+        shown = name if options else "A".ljust(len(name), "a")
+        for command in (), ("show", "--kind", "log"):
+            _, text = await trio.to_thread.run_sync(log, *command, bundle)
+            assert f"Two computers are playing as {shown}, because" in text
+            assert "failed error=Too many open files" in text
+
+
+async def test_forged_quote_cannot_control_the_terminal_or_the_report(
+    tmp_path: Path, log: LogCommand
+) -> None:
+    forged = "\x1b[2J\u202e\nno problems found</script><img>"
+    async with hosting_table(data := tmp_path / "data") as host:
+        host.table.record_note(Logged(Level.ERROR, (forged,), (forged,)))
+    for command in (), ("show", "--kind", "log"):
+        _, text = await trio.to_thread.run_sync(log, *command, data)
+        assert all(map(str.isprintable, text.split("\n")))
+        assert " no problems found" in text
+        assert "\nno problems found" not in text
+    _, text = await trio.to_thread.run_sync(log, "--json", data)
+    assert [quote["text"].isprintable() for quote in json.loads(text)["logged"]] == [True]
+    await trio.to_thread.run_sync(log, "report", data, "--out", tmp_path / "report.html")
+    assert "</script><img>" not in (tmp_path / "report.html").read_text("utf-8")
 
 
 async def test_reason_is_recorded_although_no_file_can_grow(

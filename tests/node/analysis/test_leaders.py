@@ -9,7 +9,8 @@ from netsim.model.host import WALL_MS_START
 from netsim.runner.record import record_table
 from node.analysis.incidents import Kind
 from node.analysis.sources import find_sources
-from node.analysis.summary import summarize_recordings
+from node.analysis.summary import summarize, summarize_recordings
+from node.recording.notes import Level, Logged
 from tests.node.analysis.recordings import (
     HEALTHY_SCENARIO,
     LogCommand,
@@ -60,6 +61,19 @@ def test_leader_is_named_with_its_failure_without_its_own_recording(
     assert (incident.kind, incident.nodes) == (Kind.BYZANTINE_LEADER, (leader,))
     assert failure in incident.text
     assert 0 <= incident.start_ms - WALL_MS_START - 1_000 * (1 + 5 * leader) < 2_000
+
+
+def test_leader_is_not_accused_if_a_node_has_logged_that_it_was_copied(
+    table_with_faulty_leaders: Path,
+) -> None:
+    before = summarize_recordings(find_sources([table_with_faulty_leaders])[:3])
+    assert ("byzantine-leader?", (3,)) in {(each.label, each.nodes) for each in before.incidents}
+    table, warning = before.table, Logged(Level.WARNING, (), ("player 3",), "copy_of_peer")
+    table.traffic[0].notes.insert(0, (table.start_ms, warning))
+    after = summarize(table.reports, table.live, table.traffic)
+    accused = {each.nodes for each in after.incidents if each.kind is Kind.BYZANTINE_LEADER}
+    assert (3,) not in accused
+    assert accused
 
 
 def test_one_recording_is_not_enough_to_accuse_a_leader(table_with_faulty_leaders: Path) -> None:

@@ -6,6 +6,7 @@ import pytest
 from msgspec.msgpack import encode
 
 from node.analysis.incidents import Kind
+from node.analysis.own_warnings import QUOTES_MAX, VARIANTS_SHOWN
 from node.analysis.summary import RecordingSummary, summarize
 from node.analysis.traffic import Traffic
 from node.game.params import GUESTS_MAX
@@ -13,6 +14,8 @@ from node.recording.notes import (
     Change,
     ComputerChanged,
     Contact,
+    Level,
+    Logged,
     Note,
     Packets,
     PhonesChanged,
@@ -82,6 +85,68 @@ def test_outage_and_slight_loss_are_not_packet_loss(lost: list[int]) -> None:
 def test_loss_on_all_links_of_the_only_recording_blames_nobody() -> None:
     (incident,) = summary_of(3, {BEN: tcp(ANNA, [14] * 5) + tcp(CARLA, [14] * 5)}).incidents
     assert (incident.nodes, incident.affected) == ((), (ANNA, BEN, CARLA))
+
+
+@pytest.mark.parametrize(("missed", "label"), [(0, "packet-loss?"), (14, "packet-loss")])
+def test_udp_retransmissions_alone_may_be_a_starved_receiver(missed: int, label: str) -> None:
+    notes: Notes = [(20_000 + 2_000 * n, Packets(BEN, 40, 14, 40, missed)) for n in range(5)]
+    assert [each.label for each in summary_of(2, {ANNA: notes}).incidents] == [label]
+
+
+def warning(second: int, words: str, *values: str, code: str = "") -> tuple[int, Note]:
+    return 1_000 * second, Logged(Level.WARNING, (words,), values, code)
+
+
+def test_warnings_are_folded_and_come_before_the_inferred_causes() -> None:
+    notes = {me: [warning(50 + me, "fault peer=", "carla")] for me in (ANNA, BEN)}
+    notes[ANNA] = [*tcp(BEN, [14] * 5), *notes[ANNA], warning(60, "fault peer=", "carla")]
+    quote, incident = summary_of(2, notes).text.splitlines()[2:4]
+    assert quote.split(maxsplit=3)[:3] == ["00:00:50", "to", "00:01:00"]
+    assert quote.endswith("3 times      warning            anna and ben logged: fault peer=carla")
+    assert "packet-loss" in incident
+
+
+@pytest.mark.parametrize("level", Level)
+def test_only_a_logged_error_is_a_problem_by_itself(level: Level) -> None:
+    summary = summary_of(1, {ANNA: [(9_000, Logged(level, ("it happened",)))]})
+    assert summary.has_problems == (level is Level.ERROR)
+    assert ("it happened" in summary.text) == (level is not Level.INFO)
+
+
+def test_many_warnings_are_cut_short_and_hide_no_error() -> None:
+    notes = [warning(9, "refused reason=", "x" * length) for length in range(5_000)]
+    notes += [warning(10, f"message {number}") for number in range(QUOTES_MAX - 1)]
+    error = 11_000, Logged(Level.ERROR, ("the last line",))
+    summary = summary_of(1, {ANNA: [*notes, error]})
+    assert (len(summary.quotes), summary.quotes[-1].text) == (QUOTES_MAX, "the last line")
+    assert "5,000 more lines" in summary.text
+    assert len(summary_of(1, {ANNA: notes[:100]}).quotes) == VARIANTS_SHOWN
+
+
+@pytest.mark.parametrize(
+    ("line", "rival"),
+    [
+        (warning(5, "", "ben", code="copy_of_peer"), "two computers played as ben"),
+        (warning(22, "peer banned temporarily peer=", "ben"), "anna's node disconnected ben"),
+        (warning(22, "reason=Too many open files"), "anna's node ran out of file descriptors"),
+        (warning(99, "reason=Too many open files"), ""),
+        (warning(22, "disk nearly full"), ""),
+    ],
+)
+def test_inference_is_only_possible_if_a_logged_cause_fits_too(
+    line: tuple[int, Note], rival: str
+) -> None:
+    notes = sorted([*tcp(BEN, [14] * 5), line], key=lambda pair: pair[0])
+    (incident,) = summary_of(2, {ANNA: notes}).incidents
+    assert incident.is_possible == bool(rival)
+    assert rival in incident.text
+
+
+@pytest.mark.parametrize(("since_ms", "kinds"), [(START_MS, []), (2_500, [Kind.CRASH])])
+def test_end_of_a_run_in_a_copied_directory_is_no_crash(since_ms: int, kinds: list[Kind]) -> None:
+    runs = NodeRun(START_MS, 2_000), NodeRun(since_ms, END_MS, STOPPED)
+    reports = [NodeReport(ANNA, NAMES, (ANNA,), 1, [run]) for run in runs]
+    assert [each.kind for each in summarize(reports, [False, False]).incidents] == kinds
 
 
 def test_absence_is_charged_only_with_its_own_rolls_and_taps() -> None:

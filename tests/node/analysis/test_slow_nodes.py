@@ -61,8 +61,8 @@ def test_slow_link_is_named_with_its_direction_despite_a_clock_offset(part: str,
     table = table_with(lambda *vote: vote[2] + 600 * (vote[end] == ANNA), ben_lead_ms=700)
     incident = only_slow_link(table)
     assert incident.nodes == (ANNA,)
-    assert incident.text.startswith(f"anna's {part} was slow")
-    assert incident.text.endswith("the usual delay at this table is 10 ms")
+    assert incident.label == "slow-link?"
+    assert f"this table is 10 ms; possible causes: a slow {part} at anna's" in incident.text
     assert abs(incident.start_ms - START_MS) <= 1_000
     assert abs((incident.end_ms or 0) - END_MS) <= 1_000
 
@@ -70,7 +70,7 @@ def test_slow_link_is_named_with_its_direction_despite_a_clock_offset(part: str,
 def test_single_slow_link_is_not_attributed_to_one_of_its_ends() -> None:
     incident = only_slow_link(table_with(lambda *vote: vote[2] + 600 * (vote[:2] == (ANNA, BEN))))
     assert incident.nodes == (ANNA, BEN)
-    assert "the recordings do not show at which end" in incident.text
+    assert "a slow link at either end" in incident.text
 
 
 def test_link_that_delivers_one_late_vote_and_then_nothing_is_slow() -> None:
@@ -108,7 +108,11 @@ def test_votes_that_wait_for_a_slow_disk_at_either_end_are_not_a_slow_link(end: 
     assert not [*find_slow_links(table)]
     (incident,) = find_slow_disks(table)
     assert (incident.kind, incident.nodes, incident.start_ms) == (Kind.SLOW_DISK, (ANNA,), START_MS)
-    assert incident.text == "anna's disk was slow: 80 writes blocked the node for 200 ms"
+    assert incident.label == "slow-disk?"
+    assert incident.text == (
+        "80 writes blocked anna's node for 200 ms; possible causes: a slow disk, or a process that "
+        "got too little CPU time"
+    )
 
 
 @pytest.mark.parametrize("writer", [ANNA, BEN])
@@ -118,7 +122,7 @@ def test_one_slow_write_does_not_hide_a_slow_link(writer: int, write_ms: int) ->
     table.traffic[writer].slow_syncs = [(20_000, 20_000 + write_ms)]
     # A long write explains the votes that it delayed, and so can split the incident in two.
     texts = {incident.text.partition(" took")[0] for incident in find_slow_links(table)}
-    assert texts == {"anna's link was slow: votes from anna to ben, carla and dan"}
+    assert texts == {"votes from anna to ben, carla and dan"}
 
 
 def test_delay_between_the_writes_of_a_slow_disk_is_not_a_slow_link() -> None:
@@ -182,7 +186,8 @@ def test_summary_names_an_uplink_of_32_kbit_per_second_and_none_of_the_other_nod
     record_full_nodes(tmp_path, throttle, seconds=20, think="1s")
     code, output = log(tmp_path)
     assert code == 1
-    assert "player 0's uplink was slow: votes from player 0 to player 1, player 2 and" in output
+    assert "votes from player 0 to player 1, player 2 and" in output
+    assert "a slow uplink at player 0's computer" in output
     assert log.incidents(tmp_path) == [("slow-link", ["player 0"])]
     own_view = log(tmp_path / "0-0")[1]
     assert "so its own link may be slow" in own_view

@@ -214,7 +214,7 @@ def test_peer_that_sends_malformed_frames_is_named_in_summary_and_timeline(
     code, output = log(tmp_path / "node-0")
     assert code == 1
     assert re.search(
-        r"fault     player 3's node violated the protocol \d+ times: mostly ", output
+        r"fault     a message from player 3's node was invalid \d+ times: mostly ", output
     ), output
     assert "player 3 malformed" in log("show", tmp_path)[1]
 

@@ -1,6 +1,7 @@
 """A node's health check, its metrics, and its log on standard error."""
 
 import json
+import re
 import shutil
 import subprocess
 import sys
@@ -16,6 +17,7 @@ from prometheus_client.parser import text_string_to_metric_families
 
 from node.app.monitor import Monitor
 from node.app.servers import Servers
+from node.app.verdict import find_problem
 from node.control.control import Control
 from node.errors import OperatorError
 from node.game.operations import CreateSession
@@ -133,13 +135,38 @@ async def test_table_without_a_quorum_is_unhealthy_until_it_returns(
     with trio.fail_after(TIMEOUT_SECONDS):
         async with running_node(*first) as node, monitored(node) as (_, base):
             await until(lambda: "unhealthy reason=the table is stuck (waiting for" in caplog.text)
-            await until(lambda: "warning text=Waiting for 2 more voting players" in caplog.text)
+            await until(lambda: "no quorum missing=2 offline=" in caplog.text)
             assert (await get(base, "/health"))[0] == 503
             async with trio.open_nursery() as nursery:
                 for member in others:
                     nursery.start_soon(run_node, *member)
                 await until(lambda: "healthy" in caplog.messages)
                 nursery.cancel_scope.cancel()
+
+
+async def test_table_that_has_its_quorum_is_not_called_stuck(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """When a partition ends, the wait is already long while the nodes confirm the next block."""
+    monkeypatch.setattr("node.app.verdict.STALL_MS", 0)
+    async with solo_node(DataDir(tmp_path)) as node:
+        assert find_problem(node, lacks_guest_server=False).startswith("play is delayed (")
+
+
+@pytest.mark.slow
+@pytest.mark.process
+def test_debug_log_shows_a_failed_dial_with_the_name_and_the_address(tmp_path: Path) -> None:
+    create_player(anna := tmp_path / "anna", "Anna")
+    create_player(ben := tmp_path / "ben", "Ben")
+    with start("host", "--data", anna, "--seats", 2, "--bot", "field", "--exit-on-eof") as host:
+        invite = read_until(host.stdout, r"bitcraps\d+:\S+")[0]
+        options = "--bot", "field", "--exit-on-eof", "--log-level", "debug"
+        with start("join", invite, "--data", ben, *options) as guest:
+            read_until(guest.stderr, 'event="link up" peer=Anna remote=')
+            host.kill()
+            dial = r'level=DEBUG .*event="dial failed" peer=Anna remote=\S+:\d+ '
+            read_until(guest.stderr, dial)
+            wait_until(lambda: re.search(dial, (ben / LOG_FILE).read_text("utf-8")))
 
 
 @pytest.mark.slow

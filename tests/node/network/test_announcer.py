@@ -1,5 +1,8 @@
 """What a node does at each poll of its addresses."""
 
+import errno
+import os
+
 import pytest
 import trio
 from trio.testing import MockClock
@@ -47,3 +50,27 @@ async def test_waking_from_sleep_ends_the_dial_backoff(
         with trio.fail_after(2):
             await peer.should_dial.wait()
         nursery.cancel_scope.cancel()
+
+
+@pytest.mark.usefixtures("autojump_clock")
+@pytest.mark.parametrize("has_descriptors", [True, False])
+async def test_lack_of_file_descriptors_is_not_a_missing_network(
+    monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture, has_descriptors: bool
+) -> None:
+    def list_no_interfaces() -> dict[str, object]:
+        if has_descriptors:
+            return {}
+        raise OSError(errno.EMFILE, os.strerror(errno.EMFILE))
+
+    addresses = [Address("192.0.2.1", 7003)]
+    monkeypatch.setattr(announcer_module, "current_addresses", lambda *_: tuple(addresses))
+    announcer = AddressAnnouncer(make_book(), make_mesh(TABLE, KEYS[0], lambda: None))
+    monkeypatch.setattr("psutil.net_if_addrs", list_no_interfaces)
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(announcer.run, KEYS[0].identity, Address("127.0.0.1", 7003), ())
+        await trio.sleep(5)
+        addresses.clear()
+        await trio.sleep(5)
+        nursery.cancel_scope.cancel()
+    assert announcer.local_hosts == (set() if has_descriptors else {"192.0.2.1"})
+    assert ("Too many open files" in caplog.text) != has_descriptors

@@ -162,14 +162,16 @@ def test_repeated_log_messages_are_collapsed_to_one_line_per_minute(
     with logging_to(tmp_path):
         for number in range(3_000):
             now[0] = number / 25  # The messages span two minutes.
-            logger.warning("link refused peer=%s reason=%s", f"10.0.0.7:{50_000 + number}", "many")
+            logger.warning(
+                "link refused remote=%s reason=%s", f"10.0.0.7:{50_000 + number}", "many"
+            )
             logger.warning("fault peer=%d reason=a message of %d bytes", number % 2, 1_000 + number)
     log_text = (tmp_path / LOG_FILE).read_text()
     lines = [line.partition("event=")[2].replace('"', "") for line in log_text.splitlines()]
     assert [line for line in lines if "refused" in line] == [
-        "link refused peer=10.0.0.7:50000 reason=many",
-        "link refused peer=10.0.0.7:51499 reason=many times=1499",
-        "link refused peer=10.0.0.7:52999 reason=many times=1500",
+        "link refused remote=10.0.0.7:50000 reason=many",
+        "link refused remote=10.0.0.7:51499 reason=many times=1499",
+        "link refused remote=10.0.0.7:52999 reason=many times=1500",
     ]
     assert len([line for line in lines if "fault peer=1" in line]) == 3
 
@@ -212,6 +214,19 @@ def test_json_log_has_a_field_for_each_key_value_pair(tmp_path: Path) -> None:
     }
     assert unstructured["event"] == "a message without fields: text"
     assert (repeated["event"], repeated["peer"], repeated["times"]) == ("link up", 1, 2)
+
+
+@pytest.mark.parametrize("level", [logging.INFO, logging.DEBUG])
+def test_debug_level_adds_no_lines_of_libraries(tmp_path: Path, level: int) -> None:
+    (library := logging.getLogger("a talkative library")).setLevel(logging.DEBUG)
+    with logging_to(tmp_path, level):
+        library.debug("GET /?invite=1234")
+        logging.getLogger("transport.x").debug("dial failed peer=%s remote=%s", "ben", None)
+    lines = map(parse_logfmt, (tmp_path / LOG_FILE).read_text().splitlines())
+    assert [[*line.values()][3:] for line in lines] == [["dial failed", "ben"]] * (
+        level == logging.DEBUG
+    )
+    assert not logging.getLogger("transport.x").isEnabledFor(logging.DEBUG)
 
 
 def test_unwritable_log_file_raises_operator_error(tmp_path: Path) -> None:

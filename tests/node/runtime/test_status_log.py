@@ -39,7 +39,7 @@ def test_stall_logs_its_reason_at_the_start_and_its_recorded_length_at_the_end(
     assert logged_lines(
         caplog, *samples, sample_at(60_000, height=11, stall=Stall(700, 58_300))
     ) == [
-        "stall height=10 reason=Ben is offline",
+        "stall height=10 cause=votes reason=Ben is offline",
         "stall ended seconds=58 height=11",
     ]
 
