@@ -319,13 +319,33 @@ def handling(handler: logging.Handler, level: int, *, as_json: bool) -> Iterator
         stack.callback(root.removeHandler, handler)
         root.addHandler(handler)
         for logger, wanted in levels.items():
-            stack.callback(logger.setLevel, logger.level)
-            logger.setLevel(min(wanted, logger.getEffectiveLevel()))
+            stack.enter_context(_level_at_most(logger, wanted))
         yield
 
 
 def _is_no_debug_line_of_a_library(record: logging.LogRecord) -> bool:
     return record.levelno >= logging.INFO or record.name.partition(".")[0] in PACKAGES
+
+
+_lowered: dict[logging.Logger, tuple[int, list[int]]] = {}
+"""For a logger in `_level_at_most`, its own level and the level that each open block needs."""
+
+
+@contextmanager
+def _level_at_most(logger: logging.Logger, level: int) -> Iterator[None]:
+    """Lower a logger's level for a block. The blocks of several nodes may end in any order."""
+    own, needed = _lowered.setdefault(logger, (logger.level, []))
+    needed.append(level)
+    logger.setLevel(min(level, logger.getEffectiveLevel()))
+    try:
+        yield
+    finally:
+        needed.remove(level)
+        logger.setLevel(own)
+        if needed:
+            logger.setLevel(min(*needed, logger.getEffectiveLevel()))
+        else:
+            del _lowered[logger]
 
 
 def log_failure(error: BaseException) -> None:
