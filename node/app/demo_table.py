@@ -6,9 +6,8 @@ even if it is killed.
 """
 
 import subprocess
-import tempfile
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager, nullcontext, suppress
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from contextlib import asynccontextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
@@ -184,16 +183,6 @@ def practice_plan(
         table="Practice" if validate_name("table name", table) else table,
         rules=(*rules, *SLOW_RULES), game=game, pace_seconds=PACE_SECONDS,
     )  # fmt: skip
-
-
-@contextmanager
-def demo_directory(keep: Path | None) -> Iterator[Path]:
-    """Yield the parent of the nodes' data directories: `keep`, or a temporary directory."""
-    if keep is not None:
-        yield keep.absolute()
-        return
-    with tempfile.TemporaryDirectory(prefix="bitcraps-", ignore_cleanup_errors=True) as root:
-        yield Path(root)
 
 
 def prepare(plan: DemoPlan) -> list[NodeProcess]:

@@ -14,7 +14,7 @@ from typing import TypeAlias
 import trio
 from msgspec.structs import replace
 
-from node.app.demo_table import MATCH_RULES, DemoPlan, demo_directory, practice_plan, practice_table
+from node.app.demo_table import MATCH_RULES, DemoPlan, practice_plan, practice_table
 from node.app.nearby import NearbyTables
 from node.app.page import NodePages, OwnerPage
 from node.clock import wall_clock_ms
@@ -42,6 +42,7 @@ from node.results.summary import Status
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
+from node.storage.folder import kept_or_temporary
 from node.storage.internet import InternetOptions, choose_internet, internet_notice
 from node.storage.player import parse_nickname, player_config
 from node.storage.table_file import OtherVersionError
@@ -364,7 +365,7 @@ class Home(OwnerPage):
             self._remember(nickname)
 
         async def play() -> None:
-            with demo_directory(None) as root:
+            with kept_or_temporary(None) as root:
                 await self._practice(practice_plan(root, nickname, rules=MATCH_RULES, table=name))
 
         self._leave_home(play, Text("progress_bots"))

@@ -15,7 +15,6 @@ from node.app.demo_table import (
     NAMES,
     DemoPlan,
     DemoReport,
-    demo_directory,
     play_rolls,
     practice_plan,
     prepare,
@@ -31,6 +30,7 @@ from node.errors import OperatorError, trying_to
 from node.game.params import KB_PER_MINUTE_MAX
 from node.results.inspection import NodeSummary, common_height
 from node.storage.config import DataDir
+from node.storage.folder import kept_or_temporary
 from node.storage.internet import NO_OPTIONS
 from node.system import is_terminal
 
@@ -103,7 +103,7 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
         if keep is not None:
             with trying_to(f"create {str(keep)!r}"):
                 keep.mkdir(parents=True, exist_ok=True)
-    with demo_directory(keep) as root:
+    with kept_or_temporary(keep) as root:
         if bots_only:
             plan = DemoPlan(
                 root=root, names=NAMES[:nodes], you=None, rolls=rolls or DEFAULT_BOT_ROLLS,

@@ -44,6 +44,7 @@ from node.game.operations import (
     place,
 )
 from node.game.parsing import example_command, parse_amount, tokenize
+from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.registry import NUMBERS
 from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import EndGame, RemoveGuests, SetLocked
@@ -258,6 +259,20 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
             )
         case _:
             return _parse_bet(words, view, rules)
+
+
+def refusal_text(
+    receipts: Sequence[Receipt], view: TableView, rules: GameRules, note: str = ""
+) -> str:
+    """Return the distinct reasons for the refusals among `receipts`, followed by `note`."""
+    reasons = []
+    for receipt in receipts:
+        reason = describe(receipt, rules) if receipt.code else ""
+        if receipt.code == ReceiptCode.NOT_SHOOTER:
+            (player,) = receipt.values
+            reason = reason.replace(f"player {player:,}", view.players[player].name)
+        reasons.append(reason)
+    return "; ".join(dict.fromkeys(filter(None, (*reasons, note))))
 
 
 def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Refused | None:

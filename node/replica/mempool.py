@@ -84,6 +84,11 @@ class Action(msgspec.Struct, frozen=True, gc=False):
         return parse_envelope(envelope).payload == parse_envelope(self.envelope).payload
 
 
+def operations_in(envelope: bytes) -> tuple[AnyOperation, ...]:
+    """Return the operations of an action from a final block, which needs no verification."""
+    return decode_as(parse_envelope(envelope).payload, ActionBody).operations
+
+
 class Mempool:
     """Verified pending actions, indexed by player and sequence number."""
 

@@ -13,6 +13,7 @@ import msgspec
 import trio
 
 from node.errors import ErrorCode, NodeEndedError, OperatorError
+from node.game.receipts import BlockResult
 from node.replica.effects import BlockExecuted, DiceRevealed, PeerId
 from node.texts import Wording
 from node.views.lobby import LobbyView
@@ -32,6 +33,16 @@ class BlockFinalized(msgspec.Struct, frozen=True, gc=False):
     hash: bytes
     time_ms: int
     actions: int
+
+
+class ActionsExecuted(msgspec.Struct, frozen=True, gc=False):
+    """Event: follows `BlockExecuted`, for subscribers that also need a block's operations.
+
+    `envelopes` has the signed action for each of `result.actions`.
+    """
+
+    result: BlockResult
+    envelopes: tuple[bytes, ...]
 
 
 class LinkChanged(msgspec.Struct, frozen=True):
@@ -115,6 +126,7 @@ class EventsDropped(msgspec.Struct, frozen=True):
 Event: TypeAlias = (
     BlockFinalized
     | BlockExecuted
+    | ActionsExecuted
     | DiceRevealed
     | LinkChanged
     | PeerBanned
@@ -167,6 +179,11 @@ class Subscription:
         self._unreported_drops = 0
         self._events: deque[Event] = deque(maxlen=EVENTS_MAX)
         self._available = trio.Event()
+
+    @property
+    def has_events(self) -> bool:
+        """True if an event is queued, so that `receive` would not wait."""
+        return bool(self._events)
 
     def put(self, event: Event) -> bool:
         """Queue an event if the subscriber wants its type.

@@ -50,6 +50,7 @@ from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica, Setup
 from node.runtime.departure import Departure
 from node.runtime.events import (
+    ActionsExecuted,
     BlockFinalized,
     EventDispatcher,
     Halted,
@@ -531,7 +532,7 @@ class ProtocolRuntime:
         if answers:
             self.submissions.answer(answers)
         follow_up: list[ReplicaEffect] = []
-        envelopes: Sequence[bytes] = ()
+        envelopes: tuple[bytes, ...] = ()
         has_rolled = False
         for effect in others:
             match effect:
@@ -544,6 +545,7 @@ class ProtocolRuntime:
                 case BlockExecuted():
                     self._guest_actions.on_block_executed(effect.result, envelopes)
                     self._on_block_executed(effect)
+                    self.events.publish(ActionsExecuted(effect.result, envelopes))
                     has_rolled = has_rolled or bool(effect.result.rolls)
                 case DiceRevealed():
                     self.events.publish(effect)
@@ -622,7 +624,8 @@ class ProtocolRuntime:
                 executed.height,
                 failure,
             )
-        self.counters.scan_sessions(self.replica.final.game.sessions, executed.result.time_ms)
+        if self.counters.is_scan_due(executed.result.time_ms):
+            self.counters.scan_sessions(self.replica.final.game.sessions, executed.result.time_ms)
         if executed.result.rolls:
             keep_rolls(self.rolls, executed.result.rolls)
         final = self.replica.final

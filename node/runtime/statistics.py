@@ -28,7 +28,8 @@ FORMAT_VERSION = 1
 SESSION_SCAN_INTERVAL_MS = 1_000
 """Minimum block time between two scans for game sessions that have opened or ended.
 
-Scanning after every block would be costly, because a table may have a thousand sessions.
+Scanning after every block would be costly, because a table may have a thousand sessions. A snapshot
+always scans.
 """
 
 
@@ -183,10 +184,12 @@ class RuntimeCounters:
                 elif posting.debit == BANK:
                     counts.house_profit -= posting.amount
 
+    def is_scan_due(self, time_ms: int) -> bool:
+        """Return True if the block with this timestamp should be followed by `scan_sessions`."""
+        return time_ms - self._scanned_ms >= SESSION_SCAN_INTERVAL_MS
+
     def scan_sessions(self, sessions: Sequence[GameSession | None], time_ms: int) -> None:
-        """Count sessions that have opened or ended since the last scan, at most once per second."""
-        if time_ms - self._scanned_ms < SESSION_SCAN_INTERVAL_MS:
-            return
+        """Count the sessions that have opened or ended since the last scan."""
         self._scanned_ms = time_ms
         counts, opened = self.counts, self.counts.games
         serials = {session.serial for session in sessions if session is not None}

@@ -5,7 +5,9 @@ is derived from the path of the failed folder instead.
 """
 
 import os
-from contextlib import suppress
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from hashlib import sha256
 from pathlib import Path
 
@@ -43,6 +45,16 @@ def find_folder(path: Path) -> Path:
         else:
             return path
     raise OperatorError(f"more than {REDIRECTS_MAX} files {REDIRECT_FILE} lead to {path}")
+
+
+@contextmanager
+def kept_or_temporary(keep: Path | None) -> Iterator[Path]:
+    """Yield `keep` as an absolute path, or else a temporary directory, which is deleted on exit."""
+    if keep is not None:
+        yield keep.absolute()
+        return
+    with tempfile.TemporaryDirectory(prefix="bitcraps-", ignore_cleanup_errors=True) as root:
+        yield Path(root)
 
 
 def check_folder(data_dir: DataDir) -> None:

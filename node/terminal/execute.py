@@ -10,6 +10,7 @@ from node.control.commands import (
     RequestCommand,
     ShowQrCode,
     ShowStandings,
+    refusal_text,
 )
 from node.control.control import NodeAccess
 from node.control.requests import (
@@ -26,7 +27,6 @@ from node.control.requests import (
     ServePhones,
 )
 from node.errors import ErrorCode, OperatorError
-from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.rules import GameRules
 from node.qr import qr_text
 from node.results.standings_text import standings_text
@@ -69,13 +69,9 @@ async def execute(
     """
     match command:
         case Play():
-            answers = await node.submit(command.operations)
-            if refusals := [
-                _refusal_text(a.receipt, view, rules) for a in answers if a.receipt.code
-            ]:
-                raise OperatorError(
-                    "; ".join(dict.fromkeys(filter(None, (*refusals, command.note))))
-                )
+            receipts = [answer.receipt for answer in await node.submit(command.operations)]
+            if any(receipt.code for receipt in receipts):
+                raise OperatorError(refusal_text(receipts, view, rules, command.note))
             return Answer(note=command.note)
         case RemovePlayer(name=name):
             try:
@@ -131,12 +127,3 @@ async def send_request(node: NodeAccess, command: RequestCommand) -> Answer:
         case _:
             await node.call(command)
             return Answer()
-
-
-def _refusal_text(receipt: Receipt, view: TableView, rules: GameRules) -> str:
-    """Return the message for a receipt, with a player index replaced by the name."""
-    message = describe(receipt, rules)
-    if receipt.code == ReceiptCode.NOT_SHOOTER:
-        (player,) = receipt.values
-        message = message.replace(f"player {player:,}", view.players[player].name)
-    return message

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from pathlib import Path
 
 from tests.fork_server import run_module
-from tests.node.processes import ROOT, run_checked, start, wait_until
+from tests.node.processes import ROOT, Process, command, run_checked, wait_until
 
 LOOPBACK = "127.0.0.1:0"
 
@@ -55,7 +55,7 @@ class Reader:
     def _prepare(self, player: str, line: str) -> tuple[list[str], dict[str, str]]:
         self.executed.append(line)
         program, *arguments = shlex.split(line)
-        assert program == "bitcraps"
+        assert program.removeprefix(".venv/bin/") == "bitcraps"
         if arguments[:1] in (["host"], ["join"]):
             arguments += ["--listen", LOOPBACK]
         environment = {
@@ -74,8 +74,8 @@ class Reader:
         """Run `netsim` commands that `&&` joins, as a shell would. Return the last one's output."""
         self.executed.append(line)
         output = ""
-        for command in line.split(" && "):
-            words = shlex.split(command)
+        for part in line.split(" && "):
+            words = shlex.split(part)
             argv = [next(self.directory.glob(word)) if "*" in word else word for word in words]
             result = run_module(argv, cwd=self.directory, variables={"PYTHONPATH": self._source})
             assert result.returncode == 0, result.stdout + result.stderr
@@ -85,6 +85,18 @@ class Reader:
     def start(self, player: str, line: str) -> Terminal:
         """Start a command that keeps running, in a pseudo-terminal if this system has them."""
         arguments, environment = self._prepare(player, line)
+        return self._start(command(*arguments), environment, f"{player}$ {line}")
+
+    def start_script(self, line: str, invite: str = "") -> Terminal:
+        """Start a Python script of the reader or of `docs`. `invite` replaces the word INVITE."""
+        self.executed.append(line)
+        program, script, *arguments = shlex.split(line.replace("INVITE", invite))
+        assert program == ".venv/bin/python"
+        path = (self._source if script.startswith("docs/") else self.directory) / script
+        environment = {"PYTHONPATH": str(self._source)}
+        return self._start([sys.executable, str(path), *arguments], environment, f"$ {line}")
+
+    def _start(self, argv: list[str], environment: dict[str, str], title: str) -> Terminal:
         if sys.platform == "win32":
             stdin, keyboard = os.pipe()
         else:
@@ -95,13 +107,13 @@ class Reader:
         self._stack.callback(os.close, keyboard)
         screen = self.directory / f"screen-{len(self.executed)}.txt"
         with screen.open("w") as output:
-            process = start(
-                *arguments, stdin=stdin, stdout=output, stderr=output, cwd=self.directory,
-                env=os.environ | environment,
+            process = Process(
+                argv, stdin=stdin, stdout=output, stderr=output, cwd=self.directory,
+                env=os.environ | environment, encoding="utf-8",
             )  # fmt: skip
         os.close(stdin)
         # pytest shows the output only if the test fails.
-        self._stack.callback(lambda: print(f"{player}$ {line}", ascii(screen.read_bytes())))
+        self._stack.callback(lambda: print(title, ascii(screen.read_bytes())))
         self._stack.enter_context(process)
         self._stack.callback(process.kill)
         return Terminal(process, keyboard, screen)

@@ -21,6 +21,7 @@ LIMITS = {
     "minItems": "length at least {}", "maxItems": "length at most {}", "contentEncoding": "{}",
 }  # fmt: skip
 PYTHON_MODULES = {
+    "node.api": "[Run nodes in your own program](../tutorials/embed-a-node.md) is the tutorial.",
     "netsim.api": "Import these names from `netsim`. [Extend netsim](../how-to/extend-netsim.md) "
     "has examples.",
     "node.game.rules": "The interface of a game. See [Add a game](../writing-a-game.md).",
@@ -147,13 +148,18 @@ def python_reference() -> Iterator[str]:
     yield "# Python interfaces"
     yield "This page is generated from the docstrings. Other modules may change in any release."
     for module, introduction in PYTHON_MODULES.items():
-        yield f"## {module.removesuffix('.api')}"
+        # The other packages export the names of their `api` module themselves.
+        yield f"## {module if module == 'node.api' else module.removesuffix('.api')}"
         yield introduction
         options = "   :members:\n"
         if module == "netsim.api":
             options += "   :exclude-members: Send\n"  # Sphinx describes a class only once.
             yield "`Send` is the same class as in [consensus](#consensus)."
         yield f"```{{eval-rst}}\n.. automodule:: {module}\n{options}```"
+        if module == "node.api":
+            yield "A `TableView` contains these records. You need not import them."
+            for name in "PlayerView", "BetView", "SessionView":
+                yield f"```{{eval-rst}}\n.. autoclass:: node.views.table.{name}\n```"
 
 
 REFERENCES = {

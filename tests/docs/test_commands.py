@@ -132,8 +132,36 @@ def play_in_the_terminal(reader: Reader) -> None:
     assert "friday" in reader.run("anna", "bitcraps tables")
 
 
+def embed_a_node(reader: Reader) -> None:
+    python, invites = ".venv/bin/python", r"bitcraps\d+:\S+(?=\s)"
+    reader.start_script(f"{python} docs/examples/hundred_games.py").read("The nodes agree")
+
+    text = DOCUMENTS["embed-a-node.md"].read_text("utf-8")
+    for name, source in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", text, re.DOTALL):
+        (reader.directory / name).write_text(source, "utf-8")
+    anna = reader.start_script(f"{python} anna.py")
+    ben = reader.start_script(f"{python} ben.py INVITE", anna.read(invites))
+    ben.read("Refused: .*500")
+    roll = ben.read(r"\(\d, \d\) .*Payout.*(?=\s)")
+    anna.read(re.escape(roll))
+    (chips,) = re.findall(r"player='Ben', bet='field', chips=(-?\d+)", roll)
+    ben.read(f"Ben has {1_000 + int(chips)} chips")
+    assert [each.process.wait(TIMEOUT_SECONDS) for each in (anna, ben)] == [0, 0]
+
+    options = "--data runs/bot --nickname Bot --seats 2 --bot pass --pace 2"
+    invite = reader.start("bot", f".venv/bin/bitcraps host {options}").read(invites)
+    watcher = reader.start_script(f"{python} docs/examples/watch_table.py INVITE", invite)
+    watcher.read("Watching Bot's table")
+    watcher.read(r"Roll \d+: \([1-6], [1-6]\)")
+
+    example = reader.start_script(f"{python} docs/examples/key_value.py")
+    for line in re.findall(r"```text\n(Node .*?)```", text, re.DOTALL)[0].splitlines():
+        example.read(re.escape(line))
+
+
 WALKTHROUGHS: dict[str, Callable[[Reader], None]] = {
     "README.md": follow_readme,
+    "embed-a-node.md": embed_a_node,
     "first-game.md": open_app,
     "play-with-friends.md": open_two_apps,
     "play-in-the-terminal.md": play_in_the_terminal,

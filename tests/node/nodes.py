@@ -8,6 +8,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from node.api import Player
 from node.app.servers import Servers
 from node.control.control import Control, NodeAccess
 from node.control.control_socket import ControlClient, open_control
@@ -16,6 +17,7 @@ from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit
 from node.game.params import GameParams, encode_params
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Node, NodeOptions
+from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir
 from node.storage.keystore import Keys
 from node.storage.table_file import Table
@@ -92,6 +94,24 @@ async def solo_client(data_dir: DataDir, sessions: int = 1) -> AsyncIterator[Con
     """Yield a client of the control socket of a `solo_node`."""
     async with solo_node(data_dir, sessions), await open_control(data_dir.root) as client:
         yield client
+
+
+def node_of(player: Player) -> Node:
+    """Return the node behind a player of `node.api`, for a test that needs more than the API."""
+    return player._watcher.node
+
+
+def runtime_of(player: Player) -> ProtocolRuntime:
+    """Return the runtime of a player's table, which must be running."""
+    table = node_of(player).table
+    assert table is not None, "the player is at no table"
+    return table.runtime
+
+
+async def stop_node(player: Player) -> None:
+    """Stop a player's node without leaving the table, which looks like a crash to the others."""
+    node_of(player).go_home()
+    await node_of(player).wait_stopped()
 
 
 async def table_after(old: Table, node: Node) -> Table:

@@ -76,13 +76,10 @@ def test_sessions_are_identified_by_serial_number_when_session_slots_are_reused(
     )
 
 
-def test_sessions_are_scanned_at_most_once_per_second_of_block_time() -> None:
+def test_scan_of_the_sessions_is_due_at_most_once_per_second_of_block_time() -> None:
     counters = RuntimeCounters()
     counters.scan_sessions(sessions(), 0)
-    counters.scan_sessions(sessions(1), 999)
-    assert counters.counts.games_total == 0
-    counters.scan_sessions(sessions(1), 1_000)
-    assert counters.counts.games_total == 1
+    assert (counters.is_scan_due(999), counters.is_scan_due(1_000)) == (False, True)
 
 
 def test_number_of_distinct_fault_names_is_bounded() -> None:

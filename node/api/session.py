@@ -1,0 +1,172 @@
+"""A player's seat in one session: bets, rolls and the other commands of the prompt."""
+
+import math
+from collections.abc import Sequence
+from functools import partial
+
+import trio
+
+from node.api.events import DiceRolled, dice_rolled
+from node.api.watcher import AwaitedRoll, TableWatcher
+from node.control.commands import Play, Refused, parse_line, refusal_text
+from node.errors import OperatorError
+from node.game.operations import Ready, Roll, bets_of, for_roll
+from node.game.receipts import Receipt, ReceiptCode, describe
+from node.game.session import GameSession, Phase
+from node.lifecycle.open_table import OpenTable
+from node.replica.state import ChainState
+from node.texts import Text
+
+_ROLL_IS_COMING = frozenset({
+    ReceiptCode.DONE, ReceiptCode.ROLL_CALLED, ReceiptCode.TOO_LATE, ReceiptCode.NOT_SHOOTER,
+    ReceiptCode.TOO_EARLY, ReceiptCode.NO_DICE, ReceiptCode.VALIDATORS_CHANGING,
+})  # fmt: skip
+"""The receipts of a `Roll` after which the player only has to wait."""
+
+
+class RefusedError(OperatorError):
+    """The table or its rules refuse a request. The message says why, and the game goes on."""
+
+
+def require_accepted(table: OpenTable, receipts: Sequence[Receipt]) -> None:
+    """Raise `RefusedError` with the reasons, if any of `receipts` is a refusal."""
+    if any(receipt.code for receipt in receipts):
+        raise RefusedError(refusal_text(receipts, table.view(), table.rules))
+
+
+class Session:
+    """A player's seat in one session, which has its own dice, bets and shooter.
+
+    `Player.sit` and `Player.create_session` return it.
+
+    Attributes:
+        number: The number with which other players can `sit` here, from 0.
+    """
+
+    def __init__(self, watcher: TableWatcher, table: OpenTable, number: int) -> None:
+        self.number = number
+        self._watcher, self._table = watcher, table
+        self._serial: int | None = None  # A later session may get the same number.
+        self._serial = self._state().serial
+        self._bet_roll: AwaitedRoll | None = None  # That of the last bet, until it is returned.
+
+    async def bet(self, text: str) -> None:
+        """Place a bet, and return once it is final. If the dice are out, it is for the next roll.
+
+        Args:
+            text: The bet and its chips, as in the terminal: `pass 10`, `field 5` or `place 6 12`.
+
+        Raises:
+            RefusedError: The text is no bet, or the table refuses the bet. Nothing has changed.
+        """
+        while True:
+            (operation, *_) = (await self._parse(text)).operations
+            if not bets_of(operation):
+                raise RefusedError(f"{text!r} is not a bet: pass it to `Session.command`")
+            roll = self._next_roll()
+            (receipt,) = await self._watcher.submit(for_roll(operation, roll.number))
+            if receipt.code != ReceiptCode.TOO_LATE:
+                break
+            await self._watcher.wait(partial(self._is_settled, roll))
+        require_accepted(self._table, [receipt])
+        self._bet_roll = roll
+
+    async def roll(self) -> DiceRolled:
+        """Finish betting, and return the roll once it is settled.
+
+        Every player at the session can call this. The shooter rolls as soon as the others have
+        finished too, or have used up their time to bet. If the shooter does not, a timer rolls.
+
+        After `bet`, the result is the roll for which that bet was placed, even if it is over.
+
+        Raises:
+            RefusedError: Nobody has a bet, the table is paused, or this player has lost the seat.
+                Or this player is the shooter, and lacks the bet that a shooter needs.
+            OperatorError: The node was far behind, and has skipped the roll's block.
+        """
+        await self._watcher.table()
+        roll = self._bet_roll or self._next_roll()
+        while not self._is_settled(roll):
+            await self._call_roll(roll)
+        height = self._final.height
+        await self._watcher.wait(lambda: roll.result or self._watcher.height >= height)
+        if self._bet_roll is roll:
+            self._bet_roll = None
+        if roll.result is None:
+            raise OperatorError(Text("outcome_unknown_after_download"))
+        return dice_rolled(self._table, roll.result)
+
+    async def command(self, text: str) -> None:
+        """Carry out a command of the terminal that plays or votes, and return once it is final.
+
+        Args:
+            text: A command such as `down field`, `rebuy`, `pause`, `leave` or `end game`.
+
+        Raises:
+            RefusedError: The command is invalid, of another kind, or refused. If it concerns
+                several bets, it may have changed some of them.
+        """
+        play = await self._parse(text)
+        require_accepted(self._table, await self._watcher.submit(*play.operations))
+
+    async def _parse(self, text: str) -> Play:
+        await self._watcher.table()
+        self._state()  # The view of a session that has ended would show another one.
+        match parse_line(text, self._table.view(self.number), self._table.rules):
+            case Play() as play:
+                return play
+            case Refused(reason):
+                raise RefusedError(reason)
+            case _:
+                raise RefusedError(f"{text!r} is neither a bet nor a command that plays or votes")
+
+    async def _call_roll(self, roll: AwaitedRoll) -> None:
+        """Ask for the roll, and wait until it is settled or asking again could succeed."""
+        height = self._final.height
+        (receipt,) = await self._watcher.submit(Roll(self.number, roll.number))
+        if receipt.code not in _ROLL_IS_COMING:
+            require_accepted(self._table, [receipt])
+        if receipt.code:
+            await self._watcher.submit(Ready(self.number, roll=roll.number))
+
+        def is_wait_over() -> bool:
+            has_new_block = self._final.height > height
+            return self._is_settled(roll) or (has_new_block and self._may_ask_again(receipt))
+
+        is_early = receipt.code == ReceiptCode.TOO_EARLY
+        with trio.move_on_after(sum(receipt.values) / 1000 if is_early else math.inf):
+            await self._watcher.wait(is_wait_over)
+
+    def _may_ask_again(self, receipt: Receipt) -> bool:
+        """Return True if the reason for the `receipt` of a `Roll` no longer applies."""
+        session = self._state()
+        if session.phase != Phase.BETTING:
+            return session.phase == Phase.OPEN  # The last bet is gone, so no roll will come.
+        match receipt.code:
+            case ReceiptCode.NOT_SHOOTER:
+                return self._final.game.shooter(self.number) == self._table.runtime.replica.player
+            case ReceiptCode.TOO_EARLY:
+                return session.is_everyone_ready(session.shooter_seat())
+            case ReceiptCode.NO_DICE:
+                return self._final.beacon.can_close()
+            case _:
+                return True
+
+    def _next_roll(self) -> AwaitedRoll:
+        session = self._state()
+        return self._watcher.expect_roll(session.serial, session.rolls + 1)
+
+    def _is_settled(self, roll: AwaitedRoll) -> bool:
+        return roll.result is not None or self._state().rolls >= roll.number
+
+    @property
+    def _final(self) -> ChainState:
+        return self._table.runtime.replica.final
+
+    def _state(self) -> GameSession:
+        """Return the session after the last final block. Raises `RefusedError` if it has ended."""
+        game = self._final.game
+        session = game.session_in(self.number) if game.rules_of(self.number) else None
+        if session is None or self._serial not in {None, session.serial}:
+            raise RefusedError(describe(Receipt(ReceiptCode.NO_SESSION, (self.number,))))
+        return session

@@ -1,0 +1,209 @@
+"""Start a node at a table. No other module of the API knows how a table is founded or joined."""
+
+import os
+from collections.abc import AsyncIterator, Callable, Mapping
+from contextlib import AsyncExitStack, asynccontextmanager
+from functools import partial
+from pathlib import Path
+
+import trio
+
+from node.api.player import Player
+from node.api.watcher import TableWatcher
+from node.control.control import Control
+from node.control.requests import GetInvite
+from node.errors import OperatorError, unwrap_operator_error
+from node.game.params import encode_params
+from node.game.registry import CRAPS, GAMES, validate_offered_params, validate_params
+from node.group.desk import Approves
+from node.group.seating import NewTable
+from node.lifecycle.node import Hosting, Joining, Node, NodeOptions
+from node.network.invite import parse_invite
+from node.replica.genesis import MEMBERS_MAX
+from node.settings.new_table import default_table_name
+from node.settings.table_rules import change_params, parse_params
+from node.storage.config import Config, DataDir
+from node.storage.folder import check_folder, kept_or_temporary
+from node.storage.player import player_config
+from transport.base import parse_address
+
+LOOPBACK = "127.0.0.1:0"
+"""An address that only programs on this computer can reach. Port 0 stands for a free port."""
+
+
+@asynccontextmanager
+async def host_table(
+    name: str,
+    *,
+    seats: int = 1,
+    rules: Mapping[str, int | str] | None = None,
+    data_dir: str | os.PathLike[str] | None = None,
+    listen: str = LOOPBACK,
+) -> AsyncIterator[Player]:
+    """Start a node that hosts a new table, and yield its player as soon as it has an invite.
+
+    The game starts once `seats` nodes have joined, and the player's methods wait for that. More
+    nodes can join later. This node admits everybody who has the invite.
+
+    Args:
+        name: The player's nickname, of 1 to 24 characters.
+        seats: The number of nodes that start the game, including this one, from 1 to 16.
+        rules: The changes to the default rules, such as `{"max_sessions": 10}`. The names are
+            `game`, `buy_in`, `bank`, and those that `bitcraps rules` lists.
+        data_dir: The directory for the player's keys and tables. By default, the node has a
+            temporary directory, which is deleted when the block ends.
+        listen: The node's address as `HOST:PORT`, where port 0 is any free port. By default, only
+            this computer can join. `0.0.0.0:0` lets other computers join.
+
+    Raises:
+        OperatorError: An argument is invalid, the directory is in use, or the node has failed.
+    """
+    params = await _encode_rules(rules or {}, seats)
+
+    def host(node: Node, config: Config) -> None:
+        title = default_table_name(config.nickname)
+        node.host(config, NewTable(name=title, params=params, seats=seats))
+
+    async with _open_node(host, name, data_dir, listen) as watcher:
+        stage = await watcher.node.stage.wait_for(lambda stage: not isinstance(stage, Joining))
+        if isinstance(stage, Hosting) and seats > 1:
+            yield Player(watcher, stage.lobby.invite)
+        else:
+            yield await _admitted_player(watcher)
+
+
+@asynccontextmanager
+async def join_table(
+    invite: str,
+    name: str,
+    *,
+    votes: bool = True,
+    data_dir: str | os.PathLike[str] | None = None,
+    listen: str | None = None,
+) -> AsyncIterator[Player]:
+    """Start a node that joins a table, and yield its player once it has caught up with the game.
+
+    The node accepts the host's rules. It waits as long as the host needs to start the game, or the
+    players need to admit it. It then admits everybody who has its own invite.
+
+    To return to a table after a restart, pass the same `data_dir` and the same invite. The host
+    returns in the same way, with its own invite.
+
+    Args:
+        invite: A `Player.invite`, or an invite from the app or from a command.
+        name: The player's nickname, of 1 to 24 characters. It must be unique at the table.
+        votes: Whether the node asks to be a validator. A node without a vote can still bet,
+            and the table plays on if it stops.
+        data_dir: As for `host_table`.
+        listen: As for `host_table`. The default is loopback if the invite leads only there.
+            Otherwise it is the directory's saved setting, or else all interfaces.
+
+    Raises:
+        OperatorError: An argument is invalid, the directory is in use, the inviter is unreachable
+            or refuses, or the node has failed.
+    """
+    parsed = parse_invite(invite)
+    addresses = map(parse_address, parsed.addresses)
+    if listen is None and not parsed.relays and all(each.is_loopback for each in addresses):
+        listen = LOOPBACK
+    join = partial(Node.join, invite=parsed)
+    async with _open_node(join, name, data_dir, listen, votes=votes) as watcher:
+        yield await _admitted_player(watcher)
+
+
+@asynccontextmanager
+async def local_table(
+    nodes: int, *, rules: Mapping[str, int | str] | None = None
+) -> AsyncIterator[tuple[Player, ...]]:
+    """Start a table of validators in this process, and yield their players once the game runs.
+
+    The players are named `Player 1`, `Player 2` and so on. Their nodes have temporary data
+    directories, and send and receive only on the loopback interface.
+
+    Args:
+        nodes: The number of nodes, from 1 to 16.
+        rules: As for `host_table`.
+
+    Raises:
+        OperatorError: An argument is invalid, or a node has failed.
+    """
+    async with host_table("Player 1", seats=nodes, rules=rules) as host, AsyncExitStack() as stack:
+        join = partial(Node.join, invite=parse_invite(host.invite))
+        watchers = [
+            await stack.enter_async_context(_open_node(join, f"Player {number}", None, LOOPBACK))
+            for number in range(2, nodes + 1)
+        ]
+        others = [await _admitted_player(watcher) for watcher in watchers]
+        await host.view()  # It waits until the host's table runs too.
+        yield (host, *others)
+
+
+async def _encode_rules(rules: Mapping[str, int | str], seats: int) -> bytes:
+    """Return the encoded parameters of a new table. Raises `OperatorError` if they are invalid."""
+    if not 1 <= seats <= MEMBERS_MAX:
+        raise OperatorError(f"a table starts with 1 to {MEMBERS_MAX} nodes, not {seats}")
+    defaults, _ = parse_params(GAMES[CRAPS].name, ())
+    params = change_params(defaults, [f"{name}={value}" for name, value in rules.items()])
+    encoded = encode_params(params)
+    if problem := validate_params(params, seats):
+        raise OperatorError(problem)
+    if problem := await trio.to_thread.run_sync(validate_offered_params, encoded):
+        raise OperatorError(f"house rules: {problem}")
+    return encoded
+
+
+async def _admitted_player(watcher: TableWatcher) -> Player:
+    await watcher.table()
+    return Player(watcher, (await Control(watcher.node).call(GetInvite())).invite)
+
+
+@asynccontextmanager
+async def _open_node(
+    begin: Callable[[Node, Config], None],
+    name: str,
+    directory: str | os.PathLike[str] | None,
+    listen: str | None,
+    *,
+    votes: bool = True,
+) -> AsyncIterator[TableWatcher]:
+    """Run a node for the duration of a block. `begin` makes it host or join a table."""
+    with kept_or_temporary(None if directory is None else Path(directory)) as root:
+        data_dir = DataDir(root)
+        config = player_config(data_dir, name, listen)
+        check_folder(data_dir)
+        node = Node(data_dir, NodeOptions(votes=votes, approves=Approves.INVITED, confirms=True))
+        async with _running(node) as nursery:
+            begin(node, config)
+            watcher = TableWatcher(node, config.nickname)
+            nursery.start_soon(watcher.run)
+            yield watcher
+
+
+@asynccontextmanager
+async def _running(node: Node) -> AsyncIterator[trio.Nursery]:
+    """Like `Node.running`, but raise the node's failure or the block's exception without a group.
+
+    The node's failure takes precedence, because it explains the errors that it causes in the block.
+    """
+    raised: BaseException | None = None
+    try:
+        async with node.running() as nursery:
+            try:
+                yield nursery
+            except BaseException as error:  # noqa: BLE001  (raised below, outside the nursery)
+                raised = error
+    except BaseExceptionGroup as group:
+        cancellations, failures = group.split(trio.Cancelled)
+        if failures is not None:
+            raised = _without_group(unwrap_operator_error(failures))
+        elif raised is None and cancellations is not None:
+            raised = _without_group(cancellations)
+    if raised is not None:
+        raise raised
+
+
+def _without_group(error: BaseException) -> BaseException:
+    """Return the only exception in nested groups, or else the first group that has several."""
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        (error,) = error.exceptions
+    return error
