@@ -6,12 +6,13 @@ import pytest
 import trio
 
 from consensus.crypto.signing import key_id
+from node import api
 from node.control.commands import Play, parse_line
 from node.control.control import Control
 from node.control.requests import DecideRequest, NextGame, RemovePlayer, ServePhones
 from node.errors import OperatorError
 from node.game.operations import CreateSession, Sit
-from node.game.params import BARRED_MAX, GameParams, encode_params
+from node.game.params import BARRED_MAX
 from node.game.receipts import ReceiptCode
 from node.group.desk import ARRIVALS_MAX
 from node.group.presence import Computer, Presence
@@ -25,8 +26,7 @@ from node.storage.keystore import Keys
 from node.storage.table_file import member_of, rules_of, sign_join
 from node.views.table import TableView
 from tests.node.group.groups import Player, code_of, end_game, party, start, together
-from tests.node.runtime.members import FullMember, running_full_members, started
-from tests.node.tables import make_table
+from tests.node.nodes import node_of, runtime_of
 
 pytestmark = pytest.mark.slow
 
@@ -35,18 +35,18 @@ def phone(number: int) -> Keys:
     return Keys(bytes([100 + number]) * 32)
 
 
-def request_of(host: FullMember, number: int, guest: int = 1) -> bytes:
+def request_of(host: api.Player, number: int, guest: int = 1) -> bytes:
     join = Join(member_of(phone(number), f"guest {number}"), guest)
-    return sign_join(phone(number), host.table.chain_id, join)
+    return sign_join(phone(number), runtime_of(host).table.chain_id, join)
 
 
-async def ask(host: FullMember, envelope: bytes, *, withdraws: bool = False) -> object:
-    place = await host.node.place()
+async def ask(host: api.Player, envelope: bytes, *, withdraws: bool = False) -> object:
+    place = await node_of(host).place()
     return place.reception.receive_phone(envelope, "10.0.0.1", b"", withdraws=withdraws)
 
 
-async def seat(host: FullMember, number: int) -> None:
-    (result,) = await host.runtime.submit([Admit(request_of(host, number), 10_000, ())])
+async def seat(host: api.Player, number: int) -> None:
+    (result,) = await runtime_of(host).submit([Admit(request_of(host, number), 10_000, ())])
     assert not result.receipt.code
 
 
@@ -214,9 +214,9 @@ async def test_phone_that_is_sent_out_of_a_lobby_needs_a_click_and_the_others_st
         assert [request.name for request in (await ann.view()).join_requests] == ["guest 1"]
 
 
-async def test_only_a_phones_valid_request_waits_and_it_can_be_withdrawn(tmp_path: Path) -> None:
-    async with running_full_members(tmp_path, 1) as ((anna,), _):
-        place = await anna.node.place()
+async def test_only_a_phones_valid_request_waits_and_it_can_be_withdrawn() -> None:
+    async with api.host_table("Anna") as anna:
+        place = await node_of(anna).place()
         place.group.serve_phones(serves=True)
         for envelope, reason in (
             (b"junk", "not valid"),
@@ -230,21 +230,19 @@ async def test_only_a_phones_valid_request_waits_and_it_can_be_withdrawn(tmp_pat
         assert place.reception.join_requests() == ()
 
 
-async def test_guest_can_open_the_first_session_by_sitting_down_but_no_other(
-    tmp_path: Path,
-) -> None:
-    async with running_full_members(tmp_path, 1) as ((anna,), _):
+async def test_guest_can_open_the_first_session_by_sitting_down_but_no_other() -> None:
+    async with api.host_table("Anna") as anna:
         await seat(anna, 0)
         key = phone(0).identity
-        action = sign_action(key, anna.table.chain_id, 1, 1, [Sit(0), CreateSession(1)])
-        _, receipts = await anna.runtime.forward(action.envelope)
+        action = sign_action(key, runtime_of(anna).table.chain_id, 1, 1, [Sit(0), CreateSession(1)])
+        _, receipts = await runtime_of(anna).forward(action.envelope)
         assert [receipt.code for receipt in receipts] == [ReceiptCode.DONE, ReceiptCode.GUEST]
-        assert len(table_view(anna.runtime).sessions) == 1
+        assert len((await anna.view()).sessions) == 1
 
 
-async def test_player_can_decline_to_serve_phones_and_undo_that(tmp_path: Path) -> None:
-    async with running_full_members(tmp_path, 1) as ((anna,), _):
-        node, group = Control(anna.node), (await anna.node.place()).group
+async def test_player_can_decline_to_serve_phones_and_undo_that() -> None:
+    async with api.host_table("Anna") as anna:
+        node, group = Control(node_of(anna)), (await node_of(anna).place()).group
         with pytest.raises(OperatorError, match="does not host guests"):
             await node.call(ServePhones(serves=True))
         for serves in (False, True):
@@ -252,28 +250,26 @@ async def test_player_can_decline_to_serve_phones_and_undo_that(tmp_path: Path) 
             assert group.serves_phones == group.may_open_guest_port == serves
 
 
-async def test_guests_bet_ends_the_automatic_pause(tmp_path: Path) -> None:
-    params = encode_params(GameParams(betting_min_ms=200, betting_max_ms=200))
-    table, keys, ports = make_table(1, params=params)
-    anna, key = FullMember(tmp_path, table, keys, ports, 0), phone(0).identity
-    async with started([anna], None):
-        node, seq = Control(anna.node), 0
+async def test_guests_bet_ends_the_automatic_pause() -> None:
+    async with api.host_table("Anna", rules={"betting_min_ms": 200, "betting_max_ms": 200}) as anna:
+        table, key = runtime_of(anna).table, phone(0).identity
+        seq = 0
         await seat(anna, 0)
 
         async def play(line: str) -> TableView:
             nonlocal seq
             seq += 1
             command = parse_line(
-                line, table_view(anna.runtime, member=key.public_key), rules_of(table)
+                line, table_view(runtime_of(anna), member=key.public_key), rules_of(table)
             )
             assert isinstance(command, Play), command
             action = sign_action(key, table.chain_id, 1, seq, command.operations)
-            await anna.runtime.forward(action.envelope)
-            return await node.view()
+            await runtime_of(anna).forward(action.envelope)
+            return await anna.view()
 
         view = await play("sit")
         while not view.paused:  # A bet that is decided early leaves nothing to roll for.
             await play("hard 4 5")
-            view = await node.wait_for_view(lambda v: v.betting and (v.paused or not v.layout))
+            view = await anna.wait_for(lambda v: v.betting and (v.paused or not v.layout))
         await play("field 5")
-        await node.wait_for_view(lambda later: later.rolls > view.rolls)
+        await anna.wait_for(lambda later: later.rolls > view.rolls)

@@ -11,7 +11,7 @@ from node.game.params import GameParams, encode_params
 from node.group.presence import parse_presence
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.replica.genesis import RULES_VERSION
-from node.runtime.reporting import table_view
+from node.storage.config import Config, DataDir
 from node.storage.keystore import VERSION, credentials_of
 from node.terminal.status_text import waiting_changes
 from node.terminal.table_text import member_notices
@@ -19,11 +19,13 @@ from node.texts import as_clause
 from node.views.versions import OTHER_RULES_REFUSAL, Version, versions_text
 from node.views.wording import as_sentence
 from tests.english import english
-from tests.harness.ports import free_address
+from tests.harness import runtimes
+from tests.harness.ports import address_at, free_address
 from tests.node.group.groups import party, start
 from tests.node.group.lobbies import KEYS, visit
+from tests.node.nodes import running_node
 from tests.node.processes import new_data_dir
-from tests.node.runtime.members import FullMember, MemberNode, started, wait_for_view
+from tests.node.runtime.members import MemberNode, started, wait_for_view
 from tests.node.tables import make_table
 from transport.base import Counters
 from transport.endpoint import LinkListener
@@ -63,22 +65,27 @@ def test_applicant_cannot_hide_the_notice_by_using_the_hosts_name() -> None:
 
 @pytest.mark.slow
 async def test_linked_members_with_different_releases_both_see_a_notice(tmp_path: Path) -> None:
-    seating = make_table(2, params=encode_params(GameParams()))
-    members = FullMember(tmp_path, *seating, 0), MemberNode(tmp_path, *seating, 1)
-    async with started(members, start=[0]) as nursery:
-        before = table_view(members[0].runtime)
+    table, keys, ports = make_table(2, params=encode_params(GameParams()))
+    other = MemberNode(tmp_path, table, keys, ports, 1)
+    other.credentials = replace(other.credentials, version=(RULES_VERSION, 9, 1, 2))
+    config = Config(nickname="player", listen=address_at(ports[0]))
+    async with (
+        running_node(DataDir(tmp_path / "own"), table, keys[0], config) as node,
+        started([other], start=()) as nursery,
+    ):
+        opened = await node.at_table()
+        before = opened.view()
         assert not before.version_text
-        members[1].credentials = replace(members[1].credentials, version=(RULES_VERSION, 9, 1, 2))
-        await nursery.start(members[1].run)
-        for own, member in enumerate(members):
+        await nursery.start(other.run)
+        for own, runtime in enumerate((opened.runtime, other.runtime)):
             notice = (
                 "different versions of BitCraps can slow or stop the game: "
                 f"player {1 - own} does not have the same version as player {own}"
             )
-            view = await wait_for_view(member, lambda view: view.version_text != "")
+            view = await runtimes.wait_for_view(runtime, lambda view: view.version_text != "")
             assert as_sentence(notice) in member_notices(view)
             assert as_sentence(notice) in waiting_changes(before, view)
-        diagnosis = (await members[0].node.at_table()).diagnose()
+        diagnosis = opened.diagnose()
         assert diagnosis.player.endswith("player 1 does not have the same version as player 0")
 
 

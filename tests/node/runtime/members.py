@@ -1,4 +1,4 @@
-"""The members of a table, as bare runtimes or as full nodes."""
+"""The members of a table, as bare runtimes. `node.api.local_table` starts whole nodes."""
 
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence
@@ -6,7 +6,6 @@ from functools import partial
 from pathlib import Path
 
 import trio
-from typing_extensions import override
 
 from consensus.crypto.signing import key_id
 from node.clock import wall_clock_ms
@@ -14,12 +13,10 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, Operation, PlaceBet, Roll, Sit
 from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
 from node.game.receipts import ReceiptCode
-from node.lifecycle.node import Node
 from node.network.mesh import LinkSetup, LocalLinkProvider
 from node.replica.replica import Replica
 from node.runtime.reporting import table_view
 from node.runtime.runtime import ProtocolRuntime, replica_setup
-from node.storage.config import Config, DataDir
 from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table
@@ -27,7 +24,6 @@ from node.views.table import TableView
 from tests.harness import runtimes
 from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import address_at, on_host_of
-from tests.node.nodes import running_node
 from tests.node.tables import make_table
 from transport.base import Address
 
@@ -87,22 +83,6 @@ class MemberNode:
         await wait_for_view(self, lambda view: view.rolls > before)
 
 
-class FullMember(MemberNode):
-    """A member whose runtime runs in a `Node`, so that it can have clients."""
-
-    node: Node
-
-    @override
-    async def run(
-        self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
-    ) -> None:
-        config = Config(nickname="player", listen=self.address)
-        async with running_node(DataDir(self.data_dir), self.table, self.keys, config) as self.node:
-            self._runtime = (await self.node.at_table()).runtime
-            task_status.started(list(self._runtime.bound_addresses))
-            await self.node.wait_stopped()
-
-
 async def wait_for_view(member: MemberNode, condition: Callable[[TableView], bool]) -> TableView:
     """Wait until a member's table view satisfies `condition`, and return that view."""
     return await runtimes.wait_for_view(member.runtime, condition)
@@ -134,16 +114,6 @@ async def running_members(
     members = [MemberNode(root, table, keys, ports, index) for index in range(size)]
     for member, ms in zip(members, ahead_ms, strict=False):
         member.clock_ahead_ms = ms
-    async with started(members, start) as nursery:
-        yield members, nursery
-
-
-@contextlib.asynccontextmanager
-async def running_full_members(
-    root: Path, size: int, start: Sequence[int] | None = None
-) -> AsyncIterator[tuple[list[FullMember], trio.Nursery]]:
-    table, keys, ports = make_table(size, params=encode_params(PARAMS))
-    members = [FullMember(root, table, keys, ports, index) for index in range(size)]
     async with started(members, start) as nursery:
         yield members, nursery
 

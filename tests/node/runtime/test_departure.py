@@ -2,110 +2,106 @@
 
 from collections.abc import Sequence
 from contextlib import suppress
-from pathlib import Path
 
 import pytest
 import trio
 
+from node.api import Player, local_table
 from node.bots.player import Bot
 from node.control.control import Control
 from node.control.requests import LeaveReply, LeaveTable
 from node.errors import NoTableError
-from node.runtime.reporting import table_view
 from node.terminal.status_text import QUIT_STOPS_NODE
-from tests.node.runtime.members import (
-    FullMember,
-    running_full_members,
-    sit_and_bet,
-    wait_for_agreement,
-    wait_for_view,
-)
+from tests.node.nodes import node_of, runtime_of, stop_node
+from tests.node.processes import UNTIMED_RULES
 from tests.node.terminal.driver import TerminalDriver
 from tests.node.view_fixtures import RULES
 
 pytestmark = pytest.mark.slow
 
 
-async def wait_for_links(members: Sequence[FullMember], absent: int = 0) -> None:
-    for member in members:
-        await wait_for_view(member, lambda view: len(view.offline) == absent)
+async def wait_for_links(players: Sequence[Player], absent: int = 0) -> None:
+    for player in players:
+        await player.wait_for(lambda view: len(view.offline) == absent)
 
 
 @pytest.mark.parametrize("leaver_count", [2, 3, 4])
 async def test_simultaneous_departures_leave_the_rest_playing_or_end_the_game(
-    tmp_path: Path, leaver_count: int
+    leaver_count: int,
 ) -> None:
-    async with running_full_members(tmp_path, 4) as (members, _):
-        await wait_for_links(members)
-        replies = []
+    async def leave(player: Player) -> None:
+        assert await player.leave()
 
-        async def leave(member: FullMember) -> None:
-            replies.append(await Control(member.node).call(LeaveTable()))
-
+    async with local_table(4, rules=UNTIMED_RULES) as players:
+        await wait_for_links(players)
         async with trio.open_nursery() as nursery:
-            for member in members[:leaver_count]:
-                nursery.start_soon(leave, member)
-        assert all(reply.handed_over for reply in replies)
-        remaining = members[leaver_count:]
-        assert all(table_view(m.runtime).ended == (leaver_count > 2) for m in remaining)
-        if leaver_count == 2:
-            await sit_and_bet(remaining)
+            for player in players[:leaver_count]:
+                nursery.start_soon(leave, player)
+        for player in players[leaver_count:]:
+            assert (await player.view()).ended == (leaver_count > 2)
+            if leaver_count == 2:
+                await (await player.sit()).bet("pass 10")
 
 
-async def test_player_with_a_bot_leaves_the_seat_and_gets_removable_bets_back(
-    tmp_path: Path,
-) -> None:
-    async def run_bot(member: FullMember) -> None:
+async def test_player_with_a_bot_leaves_the_seat_and_gets_removable_bets_back() -> None:
+    async def run_bot(player: Player) -> None:
         bot = Bot(
-            Control(member.node), lambda _view: (), RULES,
+            Control(node_of(player)), lambda _view: (), RULES,
             pace_seconds=600, ready_timeout_seconds=600,
         )  # fmt: skip
         with suppress(NoTableError):
             await bot.run(None)
 
-    async with running_full_members(tmp_path, 3) as (members, nursery):
-        await wait_for_links(members)
-        await sit_and_bet(members)
-        nursery.start_soon(run_bot, members[2])
-        await wait_for_view(members[2], lambda view: view.own.ready)
-        nursery.start_soon(Control(members[2].node).call, LeaveTable())
-        view = await wait_for_view(members[0], lambda view: not view.players[2].wants_vote)
-        assert (view.players[2].seated, view.players[2].stack) == (False, view.buy_in)
+    async with local_table(3, rules=UNTIMED_RULES) as players, trio.open_nursery() as nursery:
+        await wait_for_links(players)
+        for player in players:
+            await (await player.sit()).bet("pass 10")
+        nursery.start_soon(run_bot, players[2])
+        slot = (await players[2].wait_for(lambda view: view.own.ready)).me
+        nursery.start_soon(players[2].leave)
+        view = await players[0].wait_for(lambda view: not view.players[slot].wants_vote)
+        assert (view.players[slot].seated, view.players[slot].stack) == (False, view.buy_in)
 
 
-async def test_quit_that_stalls_the_table_leaves_the_others_with_continue(tmp_path: Path) -> None:
-    async with running_full_members(tmp_path, 4, start=range(3)) as (members, nursery):
-        await wait_for_links(members[:3], absent=1)
-        driver = TerminalDriver(Control(members[0].node), QUIT_STOPS_NODE)
+async def test_quit_that_stalls_the_table_leaves_the_others_with_continue() -> None:
+    async with local_table(4) as players, trio.open_nursery() as nursery:
+        await wait_for_links(players)
+        await stop_node(players[3])
+        await wait_for_links(players[:3], absent=1)
+        driver = TerminalDriver(Control(node_of(players[0])), QUIT_STOPS_NODE)
         nursery.start_soon(driver.run)
         driver.type("quit")
         await driver.expect("Your node is stopping")
-        view = await Control(members[1].node).wait_for_view(lambda v: v.next_game.is_possible)
+        view = await players[1].wait_for(lambda view: view.next_game.is_possible)
         assert (len(view.voters), view.next_game.may_lose_bets) == (3, False)
+        nursery.cancel_scope.cancel()
 
 
-async def test_one_of_two_who_leaves_is_absent_and_the_bets_stay_up(tmp_path: Path) -> None:
-    async with running_full_members(tmp_path, 2) as (members, _):
-        await wait_for_links(members)
-        await sit_and_bet(members)
-        _, before = await wait_for_agreement(members)
-        assert await Control(members[1].node).call(LeaveTable()) == LeaveReply()
-        view = await Control(members[0].node).wait_for_view(lambda v: v.next_game.is_possible)
+async def test_one_of_two_who_leaves_is_absent_and_the_bets_stay_up() -> None:
+    async with local_table(2, rules=UNTIMED_RULES) as (stays, leaves):
+        for player in stays, leaves:
+            await (await player.sit()).bet("pass 10")
+        before = await stays.wait_for(lambda view: view.layout == 20)
+        assert not await leaves.leave()
+        view = await stays.wait_for(lambda view: view.next_game.is_possible)
         assert (view.ended, view.layout, view.voters) == (False, before.layout, before.voters)
 
 
-async def test_leaving_a_table_without_a_quorum_submits_nothing(tmp_path: Path) -> None:
-    async with running_full_members(tmp_path, 2, start=(0,)) as (members, _):
-        assert await Control(members[0].node).call(LeaveTable()) == LeaveReply()
-        assert members[0].runtime.replica.pending == ()
+async def test_leaving_a_table_without_a_quorum_submits_nothing() -> None:
+    async with local_table(2) as (leaves, absent):
+        await stop_node(absent)
+        await leaves.wait_for(lambda view: view.quorum_shortfall)
+        runtime = runtime_of(leaves)
+        assert await Control(node_of(leaves)).call(LeaveTable()) == LeaveReply()
+        assert runtime.replica.pending == ()
 
 
-async def test_no_vote_gives_up_a_vote_unless_that_would_end_the_game(tmp_path: Path) -> None:
-    async with running_full_members(tmp_path, 3) as (members, _):
-        await wait_for_links(members)
-        await members[0].runtime.departure.request_vote(votes=False)
-        await wait_for_view(members[1], lambda view: len(view.voters) == 2)
-        await members[1].runtime.departure.request_vote(votes=False)
-        assert table_view(members[1].runtime).own.wants_vote
-        await members[0].runtime.departure.request_vote(votes=True)
-        await wait_for_view(members[0], lambda view: len(view.voters) == 3)
+async def test_no_vote_gives_up_a_vote_unless_that_would_end_the_game() -> None:
+    async with local_table(3) as players:
+        await wait_for_links(players)
+        await runtime_of(players[0]).departure.request_vote(votes=False)
+        await players[1].wait_for(lambda view: len(view.voters) == 2)
+        await runtime_of(players[1]).departure.request_vote(votes=False)
+        assert (await players[1].view()).own.wants_vote
+        await runtime_of(players[0]).departure.request_vote(votes=True)
+        await players[0].wait_for(lambda view: len(view.voters) == 3)

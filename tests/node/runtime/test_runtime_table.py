@@ -12,14 +12,14 @@ import pytest
 import trio
 
 from consensus.protocol.messages import FrameType
+from node.api import DiceRolled, Session, local_table
 from node.game.craps.bets import CrapsBet
-from node.game.operations import PlaceBet, TakeDown
+from node.game.operations import PlaceBet
 from node.runtime.reporting import collect_statistics, node_status, table_view
 from node.storage.keystore import credentials_of
 from node.terminal.table_text import member_notices
+from tests.node.processes import UNTIMED_RULES
 from tests.node.runtime.members import (
-    PARAMS,
-    MemberNode,
     running_members,
     sit_and_bet,
     wait_for_agreement,
@@ -30,29 +30,37 @@ from transport.endpoint import dial
 
 
 @pytest.mark.slow
-async def test_four_nodes_agree_on_bets_dice_and_balances(tmp_path: Path) -> None:
-    async with running_members(tmp_path, 4) as (members, _):
-        await sit_and_bet(members)
+async def test_four_nodes_agree_on_bets_dice_and_balances() -> None:
+    async def play(session: Session) -> None:
+        for _ in range(5):
+            async with trio.open_nursery() as nursery:
+                for number in 4, 5, 6, 8, 9, 10:
+                    nursery.start_soon(session.bet, f"place {number} 30")
+            await session.command("down place")
+        rolls.append(await session.roll())
+
+    rolls: list[DiceRolled] = []
+    rules = UNTIMED_RULES | {"betting_min_ms": UNTIMED_RULES["betting_max_ms"], "bank": "1000000"}
+    async with local_table(4, rules=rules) as players:
+        sessions = [await player.sit() for player in players]
+        for session in sessions:
+            await session.bet("pass 10")
         async with trio.open_nursery() as nursery:
-            for member in members:
-                nursery.start_soon(place_and_remove_bets, member)
-        shooter = members[table_view(members[0].runtime).shooter]
-        await shooter.roll()
-        views = await wait_for_agreement(members)
-        assert views[0].rolls == 1
-        assert len(views[0].recent_rolls[0].dice) == 2
-        assert all(view.recent_rolls == views[0].recent_rolls for view in views)
-        statistics = collect_statistics(members[1].runtime)
+            for session in sessions:
+                nursery.start_soon(play, session)
+        assert rolls == [rolls[0]] * 4
+        assert (rolls[0].number, len(rolls[0].dice)) == (1, 2)
+        views = [await player.view() for player in players]
+        while len({view.height for view in views}) > 1:
+            await trio.sleep(0.05)
+            views = [await player.view() for player in players]
+        assert len({view.state_root for view in views}) == 1
+        assert all(view.chips == view.minted for view in views)
+        statistics = await players[1].statistics()
         assert (statistics.rolls, sum(statistics.outcomes.values())) == (1, 1)
         assert statistics.games_active == 1
-        assert statistics.house_profit == views[0].bank - PARAMS.bank
+        assert statistics.house_profit == views[0].bank - 1_000_000
         assert statistics.peer_faults == {}
-
-
-async def place_and_remove_bets(member: MemberNode) -> None:
-    for _ in range(5):
-        bets = [PlaceBet(0, CrapsBet.PLACE, number, 30) for number in (4, 5, 6, 8, 9, 10)]
-        await member.submit_ok(*bets, *(TakeDown(0, CrapsBet.PLACE, bet.number) for bet in bets))
 
 
 @pytest.mark.slow
