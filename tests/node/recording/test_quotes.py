@@ -57,7 +57,11 @@ def test_private_text_is_only_in_the_values(value: object, public: str) -> None:
     assert "…".join(note.strings).startswith(f"failed reason={public}")
 
 
-@pytest.mark.parametrize("secret", [INVITE.partition(":")[2], bytes(16).hex(), new_token()])
+@pytest.mark.parametrize(
+    "secret",
+    [INVITE.partition(":")[2], bytes(16).hex(), new_token()],
+    ids=["invite", "code", "token"],
+)
 @pytest.mark.parametrize("padding", [0, 385])
 def test_no_part_of_a_secret_is_quoted_even_if_the_line_is_cut(secret: str, padding: int) -> None:
     text = f"{'.' * padding}#{secret}"
