@@ -26,8 +26,9 @@ from packaging.tags import parse_tag, sys_tags
 from node.storage.config import DataDir, write_config
 from tests.docs.markdown import find_commands
 from tests.docs.reader import LOOPBACK, Reader, Terminal
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, record_scenario
-from tests.node.processes import ROOT, TIMEOUT_SECONDS
+from tests.node.processes import ROOT
 
 DOCUMENTS = {path.name: path for path in (ROOT / "README.md", *ROOT.glob("docs/tutorials/*.md"))}
 COMMANDS = {name: find_commands(path.read_text("utf-8")) for name, path in DOCUMENTS.items()}

@@ -21,8 +21,9 @@ from urllib.request import Request, urlopen
 from typing_extensions import override
 from websockets.sync.client import ClientConnection, connect
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.servers import LOOPBACK, accepts_tcp
-from tests.node.processes import TIMEOUT_SECONDS, Process, wait_until
+from tests.node.processes import Process, wait_until
 from transport.base import Address
 
 FIREFOX = Address(LOOPBACK, 9222)

@@ -20,11 +20,12 @@ from typing_extensions import override
 from node.network.invite import format_invite, parse_invite
 from node.storage.config import DataDir, write_config
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.hangs import TIMEOUT_MS
 from tests.harness.homes import ip, new_namespace, run_in_namespace
 from tests.harness.servers import Authority, Server, running_mosquitto
 from tests.node.processes import UNTIMED_RULES, command
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import TIMEOUT_SECONDS, App, roll_once
+from tests.node.web.apps import App, roll_once
 
 HOSTS = {"Anna": "192.168.1.20", "Ben": "192.168.1.21", "Carla": "192.168.1.22"}
 ROUTER, RELAY = "192.168.1.1", "11.0.0.1"
@@ -63,7 +64,7 @@ class Laptop(App):
 
     def open_page(self, browser: Browser) -> Page:
         page = browser.new_page(viewport={"width": 1280, "height": 800})
-        page.set_default_timeout(TIMEOUT_SECONDS * 1000)
+        page.set_default_timeout(TIMEOUT_MS)
         page.goto(self.link)
         return page
 
@@ -138,7 +139,7 @@ def main(root: Path) -> None:
     )  # fmt: skip
     authority = Authority(root / "authority")
     os.environ["SSL_CERT_FILE"] = str(authority.file)
-    expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+    expect.set_options(timeout=TIMEOUT_MS)
     with ExitStack() as stack:
         enter = stack.enter_context
         relay = enter(running_mosquitto(authority, RELAY))

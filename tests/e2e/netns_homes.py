@@ -26,7 +26,7 @@ from consensus.encoding import encode
 from node.control.control_socket import ControlClient
 from node.network.invite import parse_invite
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
-from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
 from tests.harness.homes import (
     SERVER_IPS,
     Home,
@@ -156,8 +156,8 @@ def open_phone(home: Home, root: Path) -> Iterator[Page]:
         arguments = (*CHROMIUM_ARGS, "--ignore-certificate-errors", "--no-proxy-server")
         browser = playwright.chromium.launch(executable_path=program, args=arguments)
         page = browser.new_page(viewport={"width": 390, "height": 760})
-        page.set_default_timeout(TIMEOUT_SECONDS * 1000)
-        expect.set_options(timeout=TIMEOUT_SECONDS * 1000)
+        page.set_default_timeout(TIMEOUT_MS)
+        expect.set_options(timeout=TIMEOUT_MS)
         page.on("pageerror", lambda error: errors.append(str(error)))
         try:
             yield page

@@ -20,9 +20,9 @@ from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from tests.english import english
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
 from tests.harness.homes import ip, new_namespace
 from tests.node.network.netns_addresses import as_friend, connect_wifi
-from tests.node.processes import TIMEOUT_SECONDS
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, create_player
 from transport.base import parse_address
@@ -46,13 +46,13 @@ def switch(page: Page, area: str, name: str, host: str) -> None:
 
 def check_switch(root: Path, wired: int, wireless: int) -> None:
     """Switch networks wherever the code is shown. Friends on both networks join."""
-    expect.set_options(timeout=1000 * TIMEOUT_SECONDS)
+    expect.set_options(timeout=TIMEOUT_MS)
     with ExitStack() as stack:
         anna = stack.enter_context(start_app(root / "Anna"))
         chromium = stack.enter_context(sync_playwright()).chromium
         browser = chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         page = browser.new_page(viewport={"width": 1280, "height": 720}, reduced_motion="reduce")
-        page.set_default_timeout(1000 * TIMEOUT_SECONDS)
+        page.set_default_timeout(TIMEOUT_MS)
         wired_link = anna.open_lobby()["lobby"]["link"]
         assert urlsplit(wired_link).hostname == ETHERNET
         page.goto(anna.link)
@@ -68,7 +68,7 @@ def check_switch(root: Path, wired: int, wireless: int) -> None:
         (launcher := root / "phone").write_text(enter)
         launcher.chmod(0o700)
         phone = chromium.launch(executable_path=launcher, args=CHROMIUM_ARGS).new_page()
-        phone.set_default_timeout(1000 * TIMEOUT_SECONDS)
+        phone.set_default_timeout(TIMEOUT_MS)
         phone.goto(scanned)
         phone.locator("#name").fill("Ben")
         phone.get_by_role("button", name="Take a seat").click()

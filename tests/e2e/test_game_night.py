@@ -14,8 +14,9 @@ import pytest
 from playwright.sync_api import Locator, Route, expect
 
 from tests.e2e.rooms import CLICKS_MAX, Player, Room, downloaded_csv, join_from_phone, room
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.processes import UNTIMED_RULES, wait_until
-from tests.node.web.apps import TIMEOUT_SECONDS, App
+from tests.node.web.apps import App
 
 __all__ = ["room"]
 

@@ -11,9 +11,10 @@ from node.network.invite import Invite, format_invite, parse_invite
 from node.storage.config import DataDir, load_internet
 from node.storage.keystore import Keys
 from node.views.table import TableView
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.servers import Authority, Server, running_mosquitto
 from tests.node.node_processes import NodeProcesses, nodes, read_until
-from tests.node.processes import TIMEOUT_SECONDS, read_files
+from tests.node.processes import read_files
 from tests.node.web.apps import running_app
 
 __all__ = ["nodes"]

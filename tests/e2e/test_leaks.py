@@ -17,10 +17,11 @@ from urllib.request import urlopen
 import pytest
 from typing_extensions import override
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address
 from tests.harness.servers import LOOPBACK, Server, running_mosquitto
 from tests.node.processes import ROOT
-from tests.node.web.apps import TIMEOUT_SECONDS, App, State, create_player
+from tests.node.web.apps import App, State, create_player
 from tests.node.web.live_client import LiveClient
 
 POLL_SECONDS = 0.07

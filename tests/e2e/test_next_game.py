@@ -19,6 +19,7 @@ from node.system import IS_WINDOWS
 from node.texts import as_clause
 from node.views.table import TableView
 from tests.english import english
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.node_processes import (
     NodeProcesses,
     nodes,
@@ -26,7 +27,7 @@ from tests.node.node_processes import (
     roll_if_dealt,
     type_line,
 )
-from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_OPTIONS, fetch_view, start, wait_until
+from tests.node.processes import UNTIMED_OPTIONS, fetch_view, start, wait_until
 from tests.node.simulated_commands import Computers, computers, is_live
 
 __all__ = ["computers", "nodes"]

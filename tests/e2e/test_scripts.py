@@ -5,8 +5,9 @@ import re
 import pytest
 
 from node.network.invite import parse_invite
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.node_processes import NodeProcesses, nodes
-from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_OPTIONS, read_files, run_checked
+from tests.node.processes import UNTIMED_OPTIONS, read_files, run_checked
 from tests.node.simulated_commands import Computers, computers, read_invite
 
 __all__ = ["computers", "nodes"]

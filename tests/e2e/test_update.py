@@ -32,6 +32,7 @@ from tests.e2e.freeze import (
 )
 from tests.e2e.rooms import LAPTOP, Player, Room, join_from_phone, on_loopback, room
 from tests.english import english
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.processes import (
     ROOT,
     UNTIMED_RULES,
@@ -41,7 +42,7 @@ from tests.node.processes import (
     usage_error,
     wait_until,
 )
-from tests.node.web.apps import TIMEOUT_SECONDS, App, State, roll_once, running_app
+from tests.node.web.apps import App, State, roll_once, running_app
 from tests.node.web.playing import place_first_bet
 
 __all__ = ["room"]

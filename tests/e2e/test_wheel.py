@@ -14,7 +14,8 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from tests.node.processes import ROOT, TIMEOUT_SECONDS
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import ROOT
 
 LIST_ASSETS = "import node.web.static_files as s; print(sorted(s.read_static_files()))"
 

@@ -14,7 +14,8 @@ from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.storage.config import DataDir
 from node.views.table import TableView
-from tests.node.processes import TIMEOUT_SECONDS, Process, new_data_dir, run, run_checked, start
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import Process, new_data_dir, run, run_checked, start
 
 
 class NodeProcesses:

@@ -21,7 +21,7 @@ from node.storage.keystore import create_keys
 from node.system import IS_WINDOWS
 from node.views.table import TableView
 from tests.fork_server import QuickPopen, run_module
-from tests.harness import hangs
+from tests.harness.hangs import TIMEOUT_SECONDS
 
 
 class Process(QuickPopen):
@@ -49,7 +49,6 @@ class Process(QuickPopen):
 
 
 ROOT = Path(__file__).parent.parent.parent
-TIMEOUT_SECONDS = hangs.TIMEOUT_SECONDS
 UNTIMED_RULES = {"betting_min_ms": "0", "betting_max_ms": "3600000", "absent_ms": "3600000"}
 """The shooter may roll at once, and no timer rolls the dice or takes a seat away."""
 UNTIMED_OPTIONS = tuple(f"--rule={name}={value}" for name, value in UNTIMED_RULES.items())

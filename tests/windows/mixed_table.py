@@ -14,8 +14,9 @@ from playwright.sync_api import Page, expect
 
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
+from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
 from tests.harness.ports import free_ports
-from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
+from tests.node.processes import ROOT, Process, wait_until
 from tests.node.tables import HOST
 from tests.node.web.conftest import Visit, visit  # noqa: F401  (a fixture)
 from tests.windows import wine
@@ -163,9 +164,7 @@ def test_windows_host_plays_with_linux_nodes_and_a_guest_and_recovers_from_a_kil
     phone = visit(f"http://{HOST}:{guest_port}/{guest_invite}")
     phone.locator("#name").fill("Gina")
     phone.get_by_role("button", name="Take a seat").click()
-    expect(phone.locator("#players .me:not(.watching)")).to_be_visible(
-        timeout=TIMEOUT_SECONDS * 1000
-    )
+    expect(phone.locator("#players .me:not(.watching)")).to_be_visible(timeout=TIMEOUT_MS)
     play_as_guest(phone, host)
 
     host.stop(kill=True)

@@ -22,9 +22,10 @@ from playwright.sync_api import expect
 
 from node.cli.options import DATA_VARIABLE
 from node.web.static_files import read_static_files
+from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
 from tests.harness.ports import free_ports
 from tests.harness.servers import Server
-from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
+from tests.node.processes import ROOT, Process, wait_until
 from tests.node.web.conftest import Visit, play_one_roll, visit  # noqa: F401  (a fixture)
 from tests.windows import wine
 from tests.windows.mixed_table import ROLLS_PER_STAGE, RULES, Computer, System
@@ -117,7 +118,7 @@ def test_file_plays_a_practice_roll_serves_all_languages_and_quits(
         page.get_by_label("Your name").fill("Anna")
         page.get_by_role("button", name="Practice with bots").click()
         banner = page.get_by_role("banner")
-        expect(banner).to_contain_text("Hand 1 of 5", timeout=TIMEOUT_SECONDS * 1000)
+        expect(banner).to_contain_text("Hand 1 of 5", timeout=TIMEOUT_MS)
         page.get_by_role("button", name="One roll").click()
         play_one_roll(link, page)
         page.close()
@@ -230,7 +231,7 @@ def test_linux_file_can_be_moved_and_lose_its_unpacked_files_while_it_runs(
         program.resume()
         page.get_by_role("button", name="Practice with bots").click()
         banner = page.get_by_role("banner")
-        expect(banner).to_contain_text("Hand 1 of 5", timeout=TIMEOUT_SECONDS * 1000)
+        expect(banner).to_contain_text("Hand 1 of 5", timeout=TIMEOUT_MS)
         assert len(list(tmp_path.glob("_MEI*"))) == 1
         page.close()
         app.send_signal(signal.Signals["SIGHUP"])

@@ -21,8 +21,9 @@ from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
 from node.web.state.patches import Json
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address, free_ports, on_host_of
-from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_RULES
+from tests.node.processes import UNTIMED_RULES
 from tests.node.web.guest_host import Socket
 from transport.base import parse_address
 from transport.http import http_connection

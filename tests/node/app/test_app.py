@@ -19,7 +19,8 @@ from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
 from node.web.owner import TOKEN_IDLE_MS_MAX
 from tests.english import english
-from tests.node.processes import TIMEOUT_SECONDS, is_node_running, run_checked, wait_until
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import is_node_running, run_checked, wait_until
 from tests.node.web.apps import App
 from tests.node.web.conftest import Visit, read_page_url, start_node, store_table
 from tests.node.web.playing import sit

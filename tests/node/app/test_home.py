@@ -12,7 +12,7 @@ from node.results.result_store import ResultStore, Source
 from node.storage.config import DataDir
 from node.storage.keystore import Keys, load_keys
 from tests.english import english
-from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_RULES, new_data_dir
+from tests.node.processes import UNTIMED_RULES, new_data_dir
 from tests.node.results.summaries import result_of
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, roll_once, running_app
@@ -23,8 +23,6 @@ from tests.node.web.staged_tables import FULL_TABLE, Open, send, show
 __all__ = ["context", "show"]
 
 pytestmark = pytest.mark.extended
-
-TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +38,6 @@ def home(browser: Browser, app: App) -> Iterator[Page]:
     with browser.new_context(
         viewport={"width": 1280, "height": 800}, reduced_motion="reduce"
     ) as context:
-        context.set_default_timeout(TIMEOUT_MS)
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.goto(app.link)

@@ -26,18 +26,12 @@ from node.lifecycle.node import Node
 from node.recording.log_setup import LOG_FILE, parse_line
 from node.storage.config import DataDir
 from node.storage.table_file import load_table
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_ports
 from tests.harness.scripted_guests import ScriptedGuest
 from tests.node.node_processes import read_until
 from tests.node.nodes import run_node, running_node, solo_node, until
-from tests.node.processes import (
-    ROOT,
-    TIMEOUT_SECONDS,
-    run,
-    run_checked,
-    start,
-    wait_until,
-)
+from tests.node.processes import ROOT, run, run_checked, start, wait_until
 from tests.node.tables import make_table
 from tests.node.web.apps import create_player
 from tests.node.web.live_client import call_once

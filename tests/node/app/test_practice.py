@@ -7,7 +7,7 @@ import trio
 
 from node.app.demo_table import MATCH_RULES, practice_plan, practice_table
 from node.control.control import Control
-from tests.node.processes import TIMEOUT_SECONDS
+from tests.harness.hangs import TIMEOUT_SECONDS
 
 
 @pytest.mark.slow

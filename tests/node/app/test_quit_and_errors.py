@@ -11,7 +11,8 @@ import pytest
 from playwright.sync_api import Browser, Error, Page, expect
 
 from node.storage.config import APP_LOG_FILE
-from tests.node.processes import TIMEOUT_SECONDS, messages
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import messages
 from tests.node.web.apps import App, create_player, double_click
 from tests.node.web.conftest import Visit, read_page_url, start_node, store_table
 from tests.node.web.pages import press

@@ -14,14 +14,8 @@ from node import system
 from node.storage.app_settings import load_app_settings
 from node.storage.config import APP_LOG_FILE, DataDir
 from node.storage.folder import REDIRECT_FILE, choose_spare, find_folder, find_spare
-from tests.node.processes import (
-    TIMEOUT_SECONDS,
-    UNTIMED_RULES,
-    command,
-    messages,
-    run_checked,
-    usage_error,
-)
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import UNTIMED_RULES, command, messages, run_checked, usage_error
 from tests.node.web.apps import (
     App,
     create_player,

@@ -22,10 +22,11 @@ from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.web.guests.server import PORTS
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
+from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
 from tests.harness.proxies import NAME, SERVER_FILES, caddy_proxy
 from tests.harness.servers import Authority
 from tests.node.cli.confine import DATA, unit_values
-from tests.node.processes import ROOT, TIMEOUT_SECONDS, Process, wait_until
+from tests.node.processes import ROOT, Process, wait_until
 from tests.node.web.apps import App
 from tests.node.web.phones import ask_for_seat
 from transport.base import Address
@@ -119,7 +120,7 @@ def take_a_seat(link: str) -> None:
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         phone = browser.new_page(ignore_https_errors=True, viewport={"width": 390, "height": 800})
-        phone.set_default_timeout(TIMEOUT_SECONDS * 1000)
+        phone.set_default_timeout(TIMEOUT_MS)
         phone.goto(link)
         ask_for_seat(phone, "Gus").locator("button.offer-card").first.wait_for()
 

@@ -21,15 +21,9 @@ from node.storage.config import (
 )
 from node.storage.keystore import load_keys
 from node.system import is_private
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.cli.conftest import UsageErrorRunner
-from tests.node.processes import (
-    ROOT,
-    TIMEOUT_SECONDS,
-    is_node_running,
-    read_files,
-    run,
-    wait_until,
-)
+from tests.node.processes import ROOT, is_node_running, read_files, run, wait_until
 from transport.base import Address
 
 

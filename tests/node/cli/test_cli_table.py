@@ -25,11 +25,11 @@ from node.storage.files import write_file
 from node.storage.keystore import Keys
 from node.storage.table_file import load_table
 from node.storage.wal import WAL_BYTES
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address
 from tests.node.cli.conftest import UsageErrorRunner
 from tests.node.node_processes import roll_if_dealt
 from tests.node.processes import (
-    TIMEOUT_SECONDS,
     UNTIMED_OPTIONS,
     Process,
     command,

@@ -18,9 +18,9 @@ from node.cli.main import run_command
 from node.network.invite import INVITE_PREFIX
 from node.storage.config import DataDir
 from node.system import PYTHON_COMMAND
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.cli.conftest import UsageErrorRunner
 from tests.node.processes import (
-    TIMEOUT_SECONDS,
     Process,
     is_node_running,
     run_checked,

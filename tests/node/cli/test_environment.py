@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from node.analysis.run_cache import RecordedRun, map_runs_cached
-from tests.node.processes import TIMEOUT_SECONDS
+from tests.harness.hangs import TIMEOUT_SECONDS
 
 pytestmark = pytest.mark.posix("user entries, and the removal of the current directory")
 

@@ -38,9 +38,9 @@ from node.storage.table_file import TABLE_TAG, Table, load_table, member_of
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.system import IS_WINDOWS
 from tests.english import english
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.checkpoints import continuation
 from tests.node.processes import (
-    TIMEOUT_SECONDS,
     UNTIMED_OPTIONS,
     Process,
     is_node_running,

@@ -28,9 +28,9 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys, credentials_of
 from node.storage.table_file import Table, params_of, sign_accept
 from node.storage.watermark import SigningWatermark
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import address_at
 from tests.node.nodes import running_node, table_after
-from tests.node.processes import TIMEOUT_SECONDS
 from tests.node.tables import make_table
 from transport.base import Counters
 from transport.endpoint import dial

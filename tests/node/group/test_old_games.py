@@ -33,10 +33,10 @@ from node.storage.player import create_player
 from node.storage.table_file import Table, member_of
 from node.storage.wal import SECTOR_BYTES, WAL_BYTES, WAL_FILE
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_ports
 from tests.node.checkpoints import continuation
 from tests.node.nodes import running_node
-from tests.node.processes import TIMEOUT_SECONDS
 from tests.node.storage.store_child import CHAIN_ID, OWNER, make_batch
 from tests.node.tables import HOST, LOOPBACK_CONFIG
 from tests.node.web.apps import App

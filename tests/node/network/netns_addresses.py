@@ -24,8 +24,9 @@ from node.network.diagnostics import run_diagnostics
 from node.network.interfaces import INTERFACE_ADDRESSES_MAX, announced_addresses
 from node.storage.config import Config, DataDir, write_config
 from node.storage.keystore import create_keys
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.homes import ip, new_namespace, run_in_namespace
-from tests.node.processes import TIMEOUT_SECONDS, start
+from tests.node.processes import start
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from tests.transport.udp.roaming import echo
 from transport.base import Address, Counters

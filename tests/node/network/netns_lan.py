@@ -26,7 +26,7 @@ from node.network.invite import format_invite, parse_invite
 from node.network.mdns import GROUP, PORT, SERVICE, browse_tables
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import create_keys
-from tests.node.processes import TIMEOUT_SECONDS
+from tests.harness.hangs import TIMEOUT_SECONDS
 from transport.features import share_port
 
 

@@ -14,7 +14,8 @@ from pathlib import Path
 
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
-from tests.node.processes import TIMEOUT_SECONDS, table_root
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import table_root
 from tests.transport.udp.roaming import FIRST_IP, FRIEND, PORT, SECOND_IP, ip
 
 BLOCKS = 5

@@ -9,7 +9,7 @@ import subprocess
 import trio
 
 from node.storage.keystore import Keys, credentials_of
-from tests.node.processes import TIMEOUT_SECONDS
+from tests.harness.hangs import TIMEOUT_SECONDS
 from transport.base import Address, Counters
 from transport.endpoint import LinkListener, dial
 from transport.link import Link

@@ -21,7 +21,8 @@ from node.errors import NoTableError, OperatorError
 from node.game.operations import CreateSession
 from node.recording import log_setup as logs_module
 from node.recording.log_setup import LOG_FILE, STATE_CHANGES_MAX, logging_to
-from tests.node.processes import ROOT, TIMEOUT_SECONDS
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import ROOT
 
 
 class ServedNode(NamedTuple):

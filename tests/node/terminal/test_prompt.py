@@ -12,7 +12,8 @@ from contextlib import contextmanager, suppress
 
 import pytest
 
-from tests.node.processes import ROOT, TIMEOUT_SECONDS, spawn_on_terminal
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import ROOT, spawn_on_terminal
 
 pytestmark = [pytest.mark.process, pytest.mark.posix("pseudo-terminals and SIGUSR1")]
 

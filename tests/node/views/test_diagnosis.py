@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 
 from node.cli.main import run_command
-from tests.node.processes import TIMEOUT_SECONDS, is_node_running, new_data_dir, start, wait_until
+from tests.harness.hangs import TIMEOUT_SECONDS
+from tests.node.processes import is_node_running, new_data_dir, start, wait_until
 
 
 @pytest.mark.process

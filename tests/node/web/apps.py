@@ -16,12 +16,11 @@ from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys, create_keys
 from tests.fork_server import QuickPopen
-from tests.harness import hangs
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_ports
 from tests.node.processes import UNTIMED_RULES, messages, wait_until
 from tests.node.web.live_client import LiveClient
 
-TIMEOUT_SECONDS = hangs.TIMEOUT_SECONDS
 BITCRAPS = (sys.executable, "-m", "node")
 LISTEN = "127.0.0.1:0"
 State = dict[str, Any]

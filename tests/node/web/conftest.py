@@ -27,7 +27,7 @@ from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.web.static_files import PAGE_VARIABLE, assemble_page, read_build
 from tests.fork_server import QuickPopen
-from tests.harness import hangs
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_ports
 from tests.node.web.apps import App, create_player, running_app
 from tests.node.web.live_client import LiveClient
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from playwright.sync_api import Browser, BrowserContext, Page, Route, ViewportSize
 
 ROOT = Path(__file__).parents[3]
-TIMEOUT_SECONDS = hangs.TIMEOUT_SECONDS
 PHONE: ViewportSize = {"width": 390, "height": 760}
 CONNECTIONS_PER_BROWSER = 6
 """The number of connections that a browser opens to one server."""
@@ -267,7 +266,6 @@ def visit(browser: Browser) -> Iterator[Visit]:
 
     def open_page(address: str) -> Page:
         phones.append(browser.new_context(viewport=PHONE, reduced_motion="reduce"))
-        phones[-1].set_default_timeout(TIMEOUT_SECONDS * 1000)
         page = phones[-1].new_page()
         page.on("pageerror", lambda error: errors.append(str(error)))
         page.on(

@@ -13,7 +13,7 @@ from typing import Any
 
 from playwright.sync_api import Error, Frame, Page
 
-from tests.node.web.apps import TIMEOUT_SECONDS
+from tests.harness.hangs import TIMEOUT_SECONDS
 
 Message = dict[str, Any]
 

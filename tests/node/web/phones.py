@@ -6,7 +6,6 @@ from contextlib import contextmanager
 import pytest
 from playwright.sync_api import Browser, Page, StorageState, expect
 
-from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.conftest import GUEST_INVITES, PHONE, TAP_JS, Party, Visit
 from tests.node.web.playing import bet_on_field
 
@@ -16,7 +15,6 @@ FRAME_IS_LOADED_JS = """() => {
   return content?.URL.endsWith("failover-frame") && content.readyState === "complete";
 }"""
 VERIFIED = "Verified on this device: the table signed it."
-TIMEOUT_MS = TIMEOUT_SECONDS * 1000
 TAPS_MAX = 2_000
 
 
@@ -82,7 +80,6 @@ def open_phone(browser: Browser, storage: StorageState | None = None) -> Iterato
     with browser.new_context(
         viewport=PHONE, reduced_motion="reduce", ignore_https_errors=True, storage_state=storage
     ) as context:
-        context.set_default_timeout(TIMEOUT_MS)
         context.on("weberror", lambda error: errors.append(str(error.error)))
         yield context.new_page()
     assert errors == []

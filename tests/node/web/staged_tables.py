@@ -20,7 +20,6 @@ from node.web.state.feed import PageState, TablePart, game_page_state
 from node.web.state.lobby import LobbyState
 from node.web.static_files import build_id, read_static_files
 from tests.node.view_fixtures import RULES, TABLE
-from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.layout import WIDE
 
 CRAPLESS = CrapsRules(CrapsParams(crapless=1))
@@ -161,7 +160,6 @@ def wait_for_roll_checks(page: Page) -> None:
 @pytest.fixture
 def show(context: BrowserContext) -> Iterator[Open]:
     """Return a function that opens the page at a table or on another screen, without a node."""
-    context.set_default_timeout(TIMEOUT_SECONDS * 1000)
     files = read_static_files()
     errors: list[str] = []
 

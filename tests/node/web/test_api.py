@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from netsim.tiers.node.live_protocol import RefusedError
 from node.app.requests import ROUTES
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import on_host_of
 from tests.node.app.simulated_apps import (
     Apps,
@@ -24,13 +25,7 @@ from tests.node.app.simulated_apps import (
     fetch,
     start_table,
 )
-from tests.node.processes import (
-    TIMEOUT_SECONDS,
-    UNTIMED_RULES,
-    is_node_running,
-    run_checked,
-    wait_until,
-)
+from tests.node.processes import UNTIMED_RULES, is_node_running, run_checked, wait_until
 from tests.node.web.apps import App
 from tests.node.web.conftest import (
     UNTIMED,

@@ -7,12 +7,13 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from node.app.servers import GetPublicFinding
+from tests.harness.hangs import TIMEOUT_MS
 from tests.harness.ports import free_address
 from tests.harness.proxies import Backend, haproxy
 from tests.harness.servers import Authority
 from tests.harness.unattended import NO_COUNTDOWN, Cluster
 from tests.node.clusters import call, wait_for_votes
-from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_OPTIONS, wait_until
+from tests.node.processes import UNTIMED_OPTIONS, wait_until
 from tests.node.web.phones import ask_for_seat, remote, wait_for_seat
 from transport.base import parse_address
 
@@ -24,7 +25,6 @@ ALL = range(4)
 MATCH = "--preset", "match", *UNTIMED_OPTIONS
 WAITS_MS = NO_COUNTDOWN | {"unattended.EMPTY_MS": 3_600_000}
 """No game is abandoned while a slow machine restarts a node."""
-TIMEOUT_MS = 1_000 * TIMEOUT_SECONDS
 
 
 def assert_address_works(cluster: Cluster, url: str, *numbers: int) -> None:
@@ -37,7 +37,6 @@ def test_page_plays_on_without_its_node_and_the_address_works_without_a_quorum(
     authority: Authority, remote: Page, tmp_path: Path
 ) -> None:
     url = f"https://{(address := free_address())}"
-    remote.set_default_timeout(TIMEOUT_MS)
     with ExitStack() as stack:
         cluster = Cluster(stack, tmp_path, url, MATCH, WAITS_MS)
         backends = [

@@ -22,7 +22,8 @@ pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import DataDir
-from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_RULES, wait_until
+from tests.harness.hangs import TIMEOUT_MS
+from tests.node.processes import UNTIMED_RULES, wait_until
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, create_player, roll_once
 from tests.node.web.conftest import PHONE, ROOT, Visit
@@ -75,7 +76,7 @@ def turn_on(page: Page) -> None:
 
 
 def press(page: Page, label: str | re.Pattern[str]) -> None:
-    page.get_by_role("button", name=label).click(timeout=1_000 * TIMEOUT_SECONDS)
+    page.get_by_role("button", name=label).click(timeout=TIMEOUT_MS)
 
 
 def test_three_in_a_line_find_each_other_and_play_and_the_far_one_returns_after_a_restart(

@@ -13,14 +13,10 @@ from playwright.sync_api import Browser, Page, WebSocket, expect
 
 from node.web.static_files import is_static_path, served_page
 from tests.harness.chromium import CHROMIUM_ARGS, FULL_CHROMIUM
+from tests.harness.hangs import TIMEOUT_MS
 from tests.node.processes import run_checked, wait_until
 from tests.node.web.apps import App
-from tests.node.web.conftest import (
-    GUEST_INVITES,
-    TIMEOUT_SECONDS,
-    Party,
-    Visit,
-)
+from tests.node.web.conftest import GUEST_INVITES, Party, Visit
 from tests.node.web.interception import Interceptor
 from tests.node.web.pages import SET_HIDDEN_JS, shows
 from tests.node.web.phones import ask_for_seat, ask_to_restore
@@ -48,7 +44,7 @@ def test_page_works_and_warns_when_site_data_is_blocked(
     (tmp_path / "Default" / "Preferences").write_text(json.dumps(block_site_data))
     launch = browser.browser_type.launch_persistent_context
     with closing(launch(tmp_path, executable_path=FULL_CHROMIUM, args=CHROMIUM_ARGS)) as context:
-        context.set_default_timeout(TIMEOUT_SECONDS * 1000)
+        context.set_default_timeout(TIMEOUT_MS)
         (page,) = context.pages
         page.goto(qr_link(party))
         expect(page.locator("#lobby")).to_contain_text("This browser blocks site data")

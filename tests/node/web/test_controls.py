@@ -10,10 +10,10 @@ import pytest
 from playwright.sync_api import Locator, Page, expect
 
 from tests.english import english
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import (
-    TIMEOUT_SECONDS,
     Visit,
     read_page_url,
     start_guest_server,

@@ -16,7 +16,7 @@ from playwright.sync_api import expect
 
 from netsim.tiers.node.browser import Browser
 from tests.harness.crowd_phones import Guest, take_counts
-from tests.node.web.apps import TIMEOUT_SECONDS
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.web.conftest import (
     GUEST_INVITES,
     ROLLED_BY_ANNA,

@@ -28,8 +28,8 @@ from node.storage.internet import InternetOptions
 from node.web.guests.server import GuestServer
 from node.web.http.channel import Channel, Message, Piece, text_of
 from node.web.http.server import HttpRequest, Identify, Response, Upgrade
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.servers import Authority, running_mosquitto
-from tests.node.web.apps import TIMEOUT_SECONDS
 from tests.node.web.conftest import UNTIMED
 from tests.node.web.guest_host import GuestHost, hosting_lobby
 from tests.node.web.pages import shows

@@ -31,8 +31,9 @@ from node.web.http.channel import Channel, Piece
 from node.web.http.server import JSON, HttpRequest, Identify, Response, Upgrade
 from node.web.site.gateway import Gateway
 from tests.fork_server import QuickPopen
+from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
 from tests.harness.servers import Authority, running_mosquitto, running_nats
-from tests.node.web.conftest import BITCRAPS, ROOT, TIMEOUT_SECONDS, store_table
+from tests.node.web.conftest import BITCRAPS, ROOT, store_table
 from tests.vectors import NOISE_PSK_VECTOR
 from transport.broker.session import parse_broker_url
 from transport.link import Credentials
@@ -103,7 +104,7 @@ def phone(browser: Browser, modules_build: Path) -> Iterator[Page]:
         page = context.new_page()
         page.on("pageerror", lambda error: errors.append(error.message))
         page.goto(f"http://127.0.0.1:{server.server_port}/lib/")
-        page.evaluate(SET_UP_JS, TIMEOUT_SECONDS * 1000)
+        page.evaluate(SET_UP_JS, TIMEOUT_MS)
         yield page
         server.shutdown()
     assert errors == []

@@ -6,9 +6,9 @@ from pathlib import Path
 import pytest
 
 from node.replica.guest_budget import GUEST_ACTIONS_AHEAD_MAX
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.web.conftest import (
     CONNECTIONS_PER_BROWSER,
-    TIMEOUT_SECONDS,
     Party,
     Visit,
     read_page_url,

@@ -26,11 +26,11 @@ from node.lifecycle.node import Node, NodeOptions
 from node.replica.genesis import Descriptor, Origin, chain_id_of
 from node.storage.config import DataDir, read_config
 from node.storage.table_file import load_table
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.processes import wait_until
 from tests.node.web.apps import fetch
 from tests.node.web.conftest import (
     GUEST_INVITES,
-    TIMEOUT_SECONDS,
     Visit,
     play_one_roll,
     start_guest_server,

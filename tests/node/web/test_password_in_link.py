@@ -12,7 +12,7 @@ from tests.harness.proxies import LOGIN, caddy_proxy
 from tests.harness.servers import Authority
 from tests.node.processes import UNTIMED_RULES
 from tests.node.web.apps import App
-from tests.node.web.phones import TIMEOUT_MS, ask_for_seat
+from tests.node.web.phones import ask_for_seat
 
 pytestmark = [pytest.mark.extended, pytest.mark.process]
 
@@ -28,7 +28,6 @@ def test_page_loads_and_makes_requests(
         caddy_proxy(authority, address, port, with_password=True),
         browser.new_context(ignore_https_errors=True) as context,
     ):
-        context.set_default_timeout(TIMEOUT_MS)
         phone = context.new_page()
         phone.goto(link.replace("//", f"//{LOGIN}@"))
         ask_for_seat(phone, "Gus")

@@ -18,10 +18,11 @@ from node.views.lobby import PROXY
 from node.web.http.proxy import CREDENTIALS_COOKIE
 from node.web.static_files import first_visit_paths
 from tests.fork_server import run_module
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address
 from tests.harness.proxies import LOGIN, caddy_proxy, nginx_proxy
 from tests.harness.servers import Authority, Server
-from tests.node.processes import TIMEOUT_SECONDS, UNTIMED_RULES, messages, wait_until
+from tests.node.processes import UNTIMED_RULES, messages, wait_until
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, create_player
 from tests.node.web.conftest import Visit, start_node

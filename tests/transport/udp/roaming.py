@@ -9,8 +9,8 @@ import sys
 
 import trio
 
+from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.namespaces import disable_link_timeouts
-from tests.node.processes import TIMEOUT_SECONDS
 from tests.transport.links import TABLE, A, B, accept_any, credentials
 from transport.base import Address, Counters
 from transport.endpoint import LinkListener, dial
