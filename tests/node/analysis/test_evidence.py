@@ -115,6 +115,22 @@ async def test_exception_beside_the_table_is_no_clean_stop(
     assert "ZeroDivisionError" in text
 
 
+@pytest.mark.parametrize("is_service", [True, False])
+async def test_exception_beside_the_table_leaves_no_invite_in_the_recording(
+    tmp_path: Path, is_service: bool
+) -> None:
+    invite = format_invite(Invite(bytes(16), bytes(32), bytes(16), ("192.0.2.1:7000",)))
+
+    async def fail(_table: object) -> None:
+        raise ValueError(invite)
+
+    with pytest.RaisesGroup(ValueError, flatten_subgroups=True, allow_unwrapped=True):
+        async with hosting_table(tmp_path) as host:
+            await (host.node.for_each_table(fail) if is_service else fail(None))
+    assert "ValueError" in (text := summary_text(tmp_path))
+    assert invite[-22:] not in text
+
+
 @pytest.mark.posix("sends SIGTERM")
 def test_signal_and_the_error_logged_just_before_it_are_named(tmp_path: Path) -> None:
     async def main() -> None:
