@@ -92,7 +92,7 @@ def read_reports(segment: RingSegment) -> list[RunReport] | None:
     try:
         (entry,) = msgspec.msgpack.decode(segment.content(), type=tuple[RunReportEntry])
         reports = msgspec.msgpack.decode(entry.reports, type=list[RunReport])
-    except msgspec.DecodeError:  # Written by another version.
+    except (msgspec.DecodeError, RecursionError):  # From another version, or forged.
         return None
     return reports if all(is_valid_report(each.report) for each in reports) else None
 
