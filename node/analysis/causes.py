@@ -33,10 +33,8 @@ from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import SLOW_ROUND_MS, STALL_MS
 
 _ABSENCES = frozenset({Kind.CRASH, Kind.STOP, Kind.MOVE, Kind.PAUSE})
-_SEEN_IN_TRAFFIC = frozenset({
-    Kind.PARTITION, Kind.ONE_WAY_LOSS, Kind.PACKET_LOSS, Kind.SLOW_LINK, Kind.BYZANTINE_LEADER,
-})  # fmt: skip
-"""The causes that are inferred only from messages that were missing, late or in conflict."""
+_SEEN_IN_TRAFFIC = frozenset({Kind.PARTITION, Kind.ONE_WAY_LOSS, Kind.PACKET_LOSS, Kind.SLOW_LINK})
+"""The network faults that are inferred only from messages that were missing or late."""
 
 
 def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident]:
@@ -65,23 +63,18 @@ def find_incidents(table: Table, stalls: Sequence[SharedStall]) -> list[Incident
 
 
 def _weigh_against_logs(table: Table, incidents: Iterable[Incident]) -> Iterator[Incident]:
-    """Yield the incidents, with any logged cause that fits their symptoms too.
-
-    A leader is not accused at all if its node has such a cause.
-    """
+    """Yield the incidents, with any logged cause that fits their symptoms too."""
     logged = [*logged_causes(table)]
     for incident in incidents:
         start_ms, end_ms = incident.start_ms, incident.end_ms or TIME_MS_MAX
         rivals = (
             cause.text
             for cause in logged
-            if cause.slot in incident.affected
-            and cause.start_ms - CONNECT_MS <= end_ms
-            and start_ms <= cause.end_ms + CONNECT_MS
+            if cause.slot in incident.affected and cause.overlaps(start_ms, end_ms)
         )
         if incident.kind not in _SEEN_IN_TRAFFIC or (rival := next(rivals, None)) is None:
             yield incident
-        elif incident.kind is not Kind.BYZANTINE_LEADER:
+        else:
             text = f"{incident.text}; it is possible that the network worked, because {rival}"
             yield replace(incident, text=text, is_possible=True)
 

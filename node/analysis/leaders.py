@@ -13,6 +13,7 @@ from typing import NamedTuple
 from consensus.protocol.messages import DRAFT_BYTES_MAX, VoteKind
 from consensus.protocol.validators import faults_tolerated
 from node.analysis.incidents import Incident, Kind, Table, account_for
+from node.analysis.own_warnings import LoggedCause, logged_causes
 from node.analysis.periods import split_where
 from node.analysis.traffic import ReceivedBlock, Traffic, ViewId, ViewLog
 from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS
@@ -98,12 +99,14 @@ def find_byzantine_leaders(table: Table, faults: Sequence[Incident]) -> Iterator
     `faults` holds the incidents already diagnosed with other causes. Some of them can make an
     honest leader fail: for example, a leader may propose nothing after its clock was set back.
     During such an incident, an affected leader is blamed only for equivocating or for an invalid
-    block.
+    block. A leader is not accused if what the nodes have logged explains each of its failures.
     """
+    logged = [*logged_causes(table)]
     episodes = [
         (leader, failed)
         for leader, turns in _turns_by_leader(table, faults).items()
         for failed in _episodes([turn for turn in turns if not _is_excused(leader, turn, faults)])
+        if not all(_has_logged_cause(leader, turn, logged) for turn in failed)
     ]
     for leader, failed in episodes:
         start_ms, end_ms = failed[0].ms, failed[-1].ms
@@ -157,6 +160,16 @@ def _is_excused(leader: int, turn: _Turn, faults: Sequence[Incident]) -> bool:
         and (fault.kind is Kind.CLOCK_SKEW or fault.wait_ms_max >= FAILED_VIEW_MS_MIN)
         and fault.start_ms - EXCUSE_MS <= turn.ms <= (fault.end_ms or turn.ms) + EXCUSE_MS
         for fault in faults
+    )
+
+
+def _has_logged_cause(leader: int, turn: _Turn, logged: Sequence[LoggedCause]) -> bool:
+    """A cheater can provoke its own disconnection, so that must not excuse what it has signed."""
+    return any(
+        cause.slot == leader
+        and cause.overlaps(turn.ms, turn.ms)
+        and (cause.is_copy or turn.failure not in _CONCLUSIVE)
+        for cause in logged
     )
 
 

@@ -6,7 +6,7 @@ from typing import NamedTuple
 
 import msgspec
 
-from node.analysis.incidents import LogEntry, Table
+from node.analysis.incidents import CONNECT_MS, LogEntry, Table
 from node.recording.entries import TIME_MS_MAX
 from node.recording.notes import Level
 from node.recording.quotes import variant_of
@@ -80,6 +80,11 @@ class LoggedCause(NamedTuple):
     start_ms: int
     end_ms: int
     text: str
+    is_copy: bool = False
+
+    def overlaps(self, start_ms: int, end_ms: int) -> bool:
+        """Return True if the cause can have had an effect in this period."""
+        return self.start_ms - CONNECT_MS <= end_ms and start_ms <= self.end_ms + CONNECT_MS
 
 
 def logged_causes(table: Table) -> Iterator[LoggedCause]:
@@ -94,7 +99,7 @@ def logged_causes(table: Table) -> Iterator[LoggedCause]:
         if note.code in {*_OWN_COPY_CODES, _PEER_COPY_CODE}:
             copied = peer if note.code == _PEER_COPY_CODE else slot
             text = f"two computers played as {table.name(copied)}"
-            yield LoggedCause(copied, start_ms, TIME_MS_MAX, text)
+            yield LoggedCause(copied, start_ms, TIME_MS_MAX, text, is_copy=True)
         elif words.startswith(_DISCONNECTIONS):
             yield LoggedCause(peer, start_ms, end_ms, f"{node} disconnected {table.name(peer)}")
         elif _SHORTAGE in words:

@@ -76,6 +76,24 @@ def test_leader_is_not_accused_if_a_node_has_logged_that_it_was_copied(
     assert accused
 
 
+def test_disconnection_excuses_a_missing_block_but_not_a_signed_one(
+    table_with_faulty_leaders: Path,
+) -> None:
+    def accused(leader: int, start_seconds: int) -> set[tuple[int, ...]]:
+        sources = find_sources([table_with_faulty_leaders])
+        del sources[leader]
+        table = summarize_recordings(sources).table
+        words, name = "peer banned temporarily peer=", f"player {leader}"
+        ban = Logged(Level.WARNING, (words,), (name,), ago_ms=5_000, span_ms=5_000)
+        table.traffic[1].notes.append((WALL_MS_START + 1_000 * (start_seconds + 5), ban))
+        incidents = summarize(table.reports, table.live, table.traffic).incidents
+        return {each.nodes for each in incidents if each.kind is Kind.BYZANTINE_LEADER}
+
+    assert (0,) not in accused(0, 1)
+    assert (2,) in accused(2, 11)
+    assert (3,) in accused(3, 16)
+
+
 def test_one_recording_is_not_enough_to_accuse_a_leader(table_with_faulty_leaders: Path) -> None:
     incidents = summarize_recordings(find_sources([table_with_faulty_leaders / "0-3"])).incidents
     assert {(incident.kind, incident.nodes) for incident in incidents} == {(Kind.UNKNOWN, ())}
