@@ -12,6 +12,7 @@ from node.game.operations import CreateSession, Sit
 from node.game.params import SESSIONS_MAX
 from node.game.receipts import ReceiptCode
 from node.game.registry import NUMBERS
+from node.lifecycle.open_table import OpenTable
 from node.runtime.events import ActionsExecuted, StateSynced
 from node.runtime.reporting import collect_statistics
 from node.runtime.statistics import RuntimeStatistics
@@ -44,12 +45,22 @@ class Player:
         table = await self._watcher.table()
         if not 0 <= session < SESSIONS_MAX:
             raise RefusedError(f"a session's number is 0 to {SESSIONS_MAX - 1}, not {session}")
-        (receipt,) = await self._watcher.submit(Sit(session))
-        if receipt.code == ReceiptCode.ALREADY_SEATED:  # Another task's seat may not be final yet.
-            await self._watcher.wait(lambda: table.runtime.replica.final.game.rules_of(session))
-        else:
-            require_accepted(table, [receipt])
+        while not await self._take_seat(table, session):
+            pass
         return Session(self._watcher, table, session)
+
+    async def _take_seat(self, table: OpenTable, session: int) -> bool:
+        """Ask for a seat. Return False, after a new block, if another task's was not final yet."""
+        height = table.runtime.replica.final.height
+        (receipt,) = await self._watcher.submit(Sit(session))
+        if receipt.code != ReceiptCode.ALREADY_SEATED:
+            require_accepted(table, [receipt])
+            return True
+        view = table.view(session)
+        if view.session == session and view.own.seated:
+            return True
+        await self._watcher.wait(lambda: table.runtime.replica.final.height > height)
+        return False
 
     async def create_session(self) -> Session:
         """Open another session, which is a game with its own dice, and take a seat there.

@@ -178,6 +178,19 @@ async def test_tasks_that_sit_down_at_once_share_the_seat() -> None:
         ]
 
 
+async def test_second_task_that_sits_down_in_an_open_session_can_bet_at_once() -> None:
+    async def play(player: Player) -> None:
+        await (await player.sit()).bet("field 5")
+
+    async with local_table(2, rules=UNTIMED_RULES) as (anna, ben):
+        await anna.sit()
+        await ben.wait_for(lambda view: view.sessions)
+        async with trio.open_nursery() as nursery:
+            for _ in range(2):
+                nursery.start_soon(play, ben)
+        assert (await ben.view()).layout == 10
+
+
 async def test_session_that_has_ended_is_not_confused_with_the_next_of_its_number() -> None:
     async with host_table("Anna") as anna:
         old = await anna.create_session()
