@@ -173,6 +173,8 @@ async def _open_node(
         check_folder(data_dir)
         node = Node(data_dir, NodeOptions(votes=votes, approves=Approves.INVITED, confirms=True))
         async with _running(node) as nursery:
+            if listen == LOOPBACK:  # As a saved setting, it would hide the player's later tables.
+                node.create_keys(player_config(data_dir, name))
             begin(node, config)
             watcher = TableWatcher(node, config.nickname)
             nursery.start_soon(watcher.run)

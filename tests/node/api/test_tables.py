@@ -24,6 +24,7 @@ from node.api import (
     local_table,
 )
 from node.api.watcher import STALL_SECONDS
+from node.storage.config import DEFAULT_LISTEN, DataDir, read_config
 from tests.fork_server import run_module
 from tests.harness.ports import free_address, free_ports, occupy, on_host_of
 from tests.node.nodes import runtime_of
@@ -81,6 +82,18 @@ async def test_host_returns_to_its_table_with_its_directory_and_its_own_invite(
     async with join_table(anna.invite, "Anna", data_dir=str(tmp_path / "anna")) as again:
         assert [bet.stake for bet in (await again.view()).own.bets] == [10]
         assert (await (await again.sit()).roll()).number == 1
+
+
+async def test_default_address_is_not_saved_for_later_tables_of_a_new_player(
+    tmp_path: Path,
+) -> None:
+    async with (
+        host_table("Anna", data_dir=tmp_path / "anna") as anna,
+        join_table(anna.invite, "Ben", data_dir=tmp_path / "ben"),
+    ):
+        pass
+    saved = {str(read_config(DataDir(tmp_path / name)).listen) for name in ("anna", "ben")}
+    assert saved == {DEFAULT_LISTEN}
 
 
 async def test_wait_without_a_quorum_names_the_offline_validator_and_the_table_recovers(
