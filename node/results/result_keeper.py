@@ -210,7 +210,11 @@ class ResultKeeper:
         try:
             proved = read_evidence(draft.evidence, verify, is_trusted=True)
         except (DecodeError, RefutedError) as error:
-            log.warning("result has no evidence height=%d reason=%s", state.height, error)
+            if draft.evidence:
+                log.warning("result has no evidence height=%d reason=%s", state.height, error)
+            else:
+                reason = "the node is catching up, and has no certificate for this block yet"
+                log.info("result has no evidence height=%d reason=%s", state.height, reason)
             own = result_at(self._table.descriptor, state)
             return stored if stored and stored.summary == own.summary else own, ""
         if stored is not None and stored.summary.height < state.height and not state.closed:

@@ -1,5 +1,6 @@
 """Running nodes write their results, and settle a withheld roll over their links."""
 
+import logging
 import shutil
 from collections.abc import AsyncIterator, Sequence
 from contextlib import asynccontextmanager, closing
@@ -7,9 +8,10 @@ from pathlib import Path
 
 import pytest
 import trio
+from msgspec.structs import replace
 from trio.testing import MockClock, wait_all_tasks_blocked, wait_all_threads_completed
 
-from consensus.protocol.effects import Recovered
+from consensus.protocol.effects import FinalLogged, Recovered
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
 from node.game.params import GameParams, encode_params
@@ -145,6 +147,28 @@ async def test_result_is_written_after_a_roll_every_minute_and_when_the_table_is
             is_blocked = True
             assert await is_written_after(0, 3)
             nursery.cancel_scope.cancel()
+
+
+@pytest.mark.simulation
+def test_result_of_a_node_that_still_lacks_a_certificate_is_no_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    """A node that catches up finalizes a block before the descendant that has the certificate."""
+    table = ResultTable(2)
+    table.play(1, 120_000)
+    table.network.perform(0, table.replicas[0].flush())
+    height = table.replicas[0].final.height
+    records = [
+        replace(each, certificate=b"") if isinstance(each, FinalLogged) else each
+        for each in table.records
+    ]
+    results = ResultStore(tmp_path / "results", table.identity_of(0))
+    with closing(NodeStore(tmp_path, table.chain_id, b"any host")) as store:
+        store.append(records)
+        assert keeper_of(table, results, store).write_now().height == height
+    assert (own := results.verified(table.chain_id)) is not None
+    assert not own.evidence
+    assert not [record for record in caplog.records if record.levelno >= logging.WARNING]
 
 
 @pytest.mark.simulation
