@@ -249,6 +249,11 @@ def summarize_recordings(
         for source, report in recorded
         if not any(report is other for other in table.recorded.values())
     ]
+    gaps += [
+        f"this version cannot read {plural(count, 'note')} of {table.name(slot)}'s node"
+        for slot, each in (*traffic.items(), *other_traffic)
+        if (count := each.unreadable_notes)
+    ]
     summary = summarize(table.reports, live, traffic, other_traffic)
     return replace(summary, gaps=tuple(f"gap       {gap}" for gap in gaps))
 

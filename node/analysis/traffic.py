@@ -109,6 +109,7 @@ class Traffic:
         links: The periods in which the link to each peer was up.
         slow_syncs: The periods in which a write to the disk blocked the node.
         notes: The node's notes, with their times.
+        unreadable_notes: The number of further notes, which this version cannot decode.
         cuts: The time and the error of each failure of the recording.
         empty_starts_ms: The times at which the node started without any stored record.
     """
@@ -120,6 +121,7 @@ class Traffic:
     links: dict[int, list[Period]] = field(default_factory=lambda: defaultdict(list))
     slow_syncs: list[Period] = field(default_factory=list)
     notes: list[tuple[int, Note]] = field(default_factory=list)
+    unreadable_notes: int = 0
     cuts: list[tuple[int, str]] = field(default_factory=list)
     empty_starts_ms: list[int] = field(default_factory=list)
 
@@ -218,8 +220,8 @@ class _TrafficReader:
                 self._close_link(value)
             elif entry.kind == InputKind.SLOW_SYNC:
                 self._on_slow_sync(value)
-            elif entry.kind == InputKind.NOTE and (note := decode_note(frame)) is not None:
-                self.traffic.notes.append((entry.wall_ms, note))
+            elif entry.kind == InputKind.NOTE:
+                self._on_note(entry.wall_ms, decode_note(frame))
         if entry.kind == InputKind.CUT:
             self.traffic.cuts.append((entry.wall_ms, entry.error))
         for result in entry.results:
@@ -253,6 +255,12 @@ class _TrafficReader:
         ):
             clock, self._clock_start_ms, self._mono_offset_ms = clock + 1, ms, ms - mono_ms
         self._now = Stamp(mono_ms + self._mono_offset_ms, clock)
+
+    def _on_note(self, wall_ms: int, note: Note | None) -> None:
+        if note is None:
+            self.traffic.unreadable_notes += 1
+        else:
+            self.traffic.notes.append((wall_ms, note))
 
     def _on_slow_sync(self, duration_ms: int) -> None:
         syncs = self.traffic.slow_syncs

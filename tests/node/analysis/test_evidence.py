@@ -25,7 +25,7 @@ from node.game.operations import Sit
 from node.group.notices import log_warning
 from node.network.invite import Invite, format_invite
 from node.recording import ring_buffer
-from node.recording.notes import Contact, Level, Logged, PhonesChanged, PhonesRefused
+from node.recording.notes import Contact, Level, Logged, Moved, PhonesChanged, PhonesRefused
 from node.storage import sqlite_connection
 from node.storage.keystore import Keys
 from node.texts import Text
@@ -168,6 +168,15 @@ async def test_bundle_quotes_warnings_without_private_values_and_never_an_invite
             _, text = await trio.to_thread.run_sync(log, *command, bundle)
             assert f"Two computers are playing as {shown}, because" in text
             assert "failed error=Too many open files" in text
+
+
+async def test_summary_says_that_it_cannot_read_a_note_of_another_version(tmp_path: Path) -> None:
+    class Obsolete(Moved, frozen=True, tag="obsolete"):
+        pass
+
+    async with hosting_table(tmp_path) as host:
+        host.table.record_note(Obsolete())
+    assert "gap       this version cannot read 1 note of " in summary_text(tmp_path)
 
 
 async def test_forged_quote_cannot_control_the_terminal_or_the_report(
