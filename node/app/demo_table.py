@@ -19,7 +19,7 @@ import trio
 
 from node.bots.strategies import STRATEGIES
 from node.control.api import Caller
-from node.control.control_socket import open_control, query_node, serve_control
+from node.control.control_socket import NoAnswerError, open_control, query_node, serve_control
 from node.control.requests import ROUTES, GetInvite, GetStatus
 from node.errors import OperatorError
 from node.game.params import encode_params
@@ -425,12 +425,14 @@ async def _wait_for_equal_heights(nodes: Sequence[NodeProcess]) -> list[Mapping[
 
 
 async def _describe_node(node: NodeProcess) -> str:
-    """Return a node's block height, or the end of its log if it has exited."""
+    """Return a node's block height, or the end of its log if it does not answer."""
     if (status := await _status(node)) is None:
-        return f"{node.name} is not running ({node.log_tail()})"
+        return f"{node.name} does not answer ({node.log_tail()})"
     return f"{node.name} at block {status['height']}"
 
 
 async def _status(node: NodeProcess) -> Mapping[str, Any] | None:
-    """Return the node's status from its control socket, or None if it is not running."""
-    return await query_node(node.data_dir.root, GetStatus())
+    """Return the node's status from its control socket, or None if it does not answer."""
+    with suppress(NoAnswerError):
+        return await query_node(node.data_dir.root, GetStatus())
+    return None

@@ -7,9 +7,10 @@ Answers may arrive in any order. The request `Watch` is answered with one line f
 """
 
 import logging
+import math
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Iterable, Mapping
-from contextlib import aclosing, asynccontextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -40,6 +41,12 @@ BUFFERED_EVENTS_MAX = 256
 """Maximum number of unread events that a client buffers. The oldest are dropped first."""
 ATTEMPTS_MAX = 3
 """The most times that a client sends one `Get` request, retrying after each lost connection."""
+FIRST_ANSWER_SECONDS = 20
+"""How long a client waits for a node's first answer to a question, which needs no other node.
+
+The system accepts connections for a frozen process too. Once a node has answered, a client waits
+for it without a limit, so that an open terminal outlasts a suspension.
+"""
 CONNECTION_LOST = (
     "lost the connection to the node; check the table to see whether your request went through"
 )
@@ -50,6 +57,18 @@ class Watch(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """Subscribe to all future events, or only to the event types named in `only`."""
 
     only: tuple[str, ...] = ()
+
+
+class NoAnswerError(OperatorError):
+    """Raised when a node's process exists, but does not answer."""
+
+    def __init__(self, data_dir: Path) -> None:
+        """Create the error for the node in `data_dir`."""
+        super().__init__(
+            f"the node in {data_dir} has not answered for {FIRST_ANSWER_SECONDS} s, so its process "
+            "may be suspended or hung: resume it, or kill it and start it again",
+            ErrorCode.UNAVAILABLE,
+        )
 
 
 class _Numbered(msgspec.Struct, frozen=True):
@@ -212,11 +231,18 @@ async def open_control(data_dir: Path) -> "ControlClient":
 
 
 async def query_node(data_dir: Path, request: Handled[Any, R]) -> R | None:
-    """Return the reply of the running node, or None if none runs or it refuses the request."""
-    with suppress(OperatorError):
+    """Return the reply of the running node, or None if none runs or it refuses the request.
+
+    Raises:
+        NoAnswerError: The node is frozen.
+    """
+    try:
         async with await open_control(data_dir) as client:
             return await client.call(request)
-    return None
+    except NoAnswerError:
+        raise
+    except OperatorError:
+        return None
 
 
 async def _connect(data_dir: Path) -> "_ClientConnection":
@@ -243,6 +269,7 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
         self._data_dir = data_dir
         self._connection = connection
         self._reconnect_lock = trio.Lock()
+        self._has_answer = False
 
     @override
     async def aclose(self) -> None:
@@ -254,20 +281,33 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
         """Send a request and return its reply.
 
         After a disconnect, only a request whose name starts with `Get` is sent again. Any other may
-        already have taken effect, so it raises an `OperatorError` that says so.
+        already have taken effect, so it raises an `OperatorError` that says so. A `Get` request
+        raises `NoAnswerError` if the node has never answered this client, and does not now.
         """
+        is_question = type(request).__name__.startswith("Get")
         for _ in range(ATTEMPTS_MAX):
             connection = self._connection
             try:
-                answer = await connection.call(request)
+                with self._awaiting_answer(is_question=is_question):
+                    answer = await connection.call(request)
             except _DisconnectedError:
                 await self._replace_connection(connection)
             else:
                 reply: R = msgspec.convert(answer["reply"], reply_type(type(request)))
                 return reply
-            if not type(request).__name__.startswith("Get"):
+            if not is_question:
                 break
         raise OperatorError(CONNECTION_LOST, ErrorCode.UNAVAILABLE)
+
+    @contextmanager
+    def _awaiting_answer(self, *, is_question: bool) -> Iterator[None]:
+        """Apply `FIRST_ANSWER_SECONDS` to a block that waits for an answer."""
+        is_limited = is_question and not self._has_answer
+        with trio.move_on_after(FIRST_ANSWER_SECONDS if is_limited else math.inf) as wait:
+            yield
+        if wait.cancelled_caught:
+            raise NoAnswerError(self._data_dir)
+        self._has_answer = True
 
     async def _replace_connection(self, lost_connection: "_ClientConnection") -> None:
         async with self._reconnect_lock:
@@ -281,7 +321,8 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
         """Subscribe to events on a separate connection, whose closing ends the subscription."""
         source = _RemoteEvents(self._data_dir, Watch(only=tuple(kind.__name__ for kind in types)))
         async with aclosing(source):
-            await source.receive()  # Wait for the confirmation, so that no later event is lost.
+            with self._awaiting_answer(is_question=True):
+                await source.receive()  # Wait for the confirmation, so that no later event is lost.
             yield source
 
 

@@ -3,6 +3,7 @@
 import contextlib
 import json
 from collections.abc import AsyncIterator
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -16,13 +17,16 @@ from node.control import control_socket as control_module
 from node.control.control import Control, NodeAccess
 from node.control.control_socket import (
     CLIENTS_MAX,
+    FIRST_ANSWER_SECONDS,
     LINE_BYTES_MAX,
     REQUESTS_MAX,
     SOCKET_FILE,
     ControlClient,
+    NoAnswerError,
     open_control,
+    query_node,
 )
-from node.control.local_socket import connect_local
+from node.control.local_socket import connect_local, serve_local
 from node.control.requests import OPERATIONS_MAX, CloseTable, GetStatus, RemovePlayer, ResetInvite
 from node.errors import (
     NodeEndedError,
@@ -450,3 +454,37 @@ def test_name_of_a_request_says_whether_it_only_reads() -> None:
     for route in ROUTES:
         if route.method:
             assert route.request.__name__.startswith("Get") == (route.method == "GET"), route
+
+
+async def test_client_gives_up_on_a_node_that_never_answers(tmp_path: Path) -> None:
+    async def stay_silent(_stream: trio.SocketStream) -> None:
+        await trio.sleep_forever()
+
+    async def subscribe() -> None:
+        async with await open_control(tmp_path) as client, client.watch():
+            pass
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(serve_local, tmp_path / SOCKET_FILE, stay_silent)
+        for ask in partial(query_node, tmp_path, GetStatus()), subscribe:
+            with (
+                trio.fail_after(FIRST_ANSWER_SECONDS + 1),
+                pytest.raises(NoAnswerError, match="may be suspended or hung"),
+            ):
+                await ask()
+        nursery.cancel_scope.cancel()
+
+
+async def test_client_waits_for_a_suspended_node_that_has_answered_before(tmp_path: Path) -> None:
+    async def answer_ever_later(stream: trio.SocketStream) -> None:
+        lines = control_module.LineReader(stream, LINE_BYTES_MAX)
+        for seconds in 0, 2 * FIRST_ANSWER_SECONDS:
+            request = json.loads(await lines.next() or b"")
+            await trio.sleep(seconds)
+            await stream.send_all(b'{"id":%d,"reply":{}}\n' % request["id"])
+
+    async with trio.open_nursery() as nursery:
+        await nursery.start(serve_local, tmp_path / SOCKET_FILE, answer_ever_later)
+        async with await open_control(tmp_path) as client:
+            assert [await client.call(GetStatus()) for _ in range(2)] == [{}, {}]
+        nursery.cancel_scope.cancel()
