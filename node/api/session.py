@@ -62,7 +62,9 @@ class Session:
         while True:
             (operation, *_) = (await self._parse(text)).operations
             if not bets_of(operation):
-                raise RefusedError(f"{text!r} is not a bet: pass it to `Session.command`")
+                raise RefusedError(
+                    f"{text!r} is not a bet: use `Session.roll` or `Session.command`"
+                )
             roll = self._next_roll()
             (receipt,) = await self._watcher.submit(for_roll(operation, roll.number))
             if receipt.code != ReceiptCode.TOO_LATE:

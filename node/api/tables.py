@@ -17,14 +17,16 @@ from node.game.params import encode_params
 from node.game.registry import CRAPS, GAMES, validate_offered_params, validate_params
 from node.group.desk import Approves
 from node.group.seating import NewTable
-from node.lifecycle.node import Hosting, Joining, Node, NodeOptions
+from node.lifecycle.node import AtTable, Hosting, Node, NodeOptions, Stage, Stopped
 from node.network.invite import parse_invite
 from node.replica.genesis import MEMBERS_MAX
+from node.results.stored_games import current_game
 from node.settings.new_table import default_table_name
 from node.settings.table_rules import change_params, parse_params
 from node.storage.config import Config, DataDir
 from node.storage.folder import check_folder, kept_or_temporary
 from node.storage.player import player_config
+from node.storage.table_file import Table
 from transport.base import parse_address
 
 LOOPBACK = "127.0.0.1:0"
@@ -45,6 +47,9 @@ async def host_table(
     The game starts once `seats` nodes have joined, and the player's methods wait for that. More
     nodes can join later. This node admits everybody who has the invite.
 
+    If the last game in `data_dir` was hosted there and has not ended, the node returns to that game
+    instead. A program can therefore make the same call after a crash.
+
     Args:
         name: The player's nickname, of 1 to 24 characters.
         seats: The number of nodes that start the game, including this one, from 1 to 16.
@@ -56,20 +61,29 @@ async def host_table(
             this computer can join. `0.0.0.0:0` lets other computers join.
 
     Raises:
-        OperatorError: An argument is invalid, the directory is in use, or the node has failed.
+        OperatorError: An argument is invalid, the directory is in use, its unfinished game has
+            other rules, or the node has failed.
     """
     params = await _encode_rules(rules or {}, seats)
 
     def host(node: Node, config: Config) -> None:
-        title = default_table_name(config.nickname)
-        node.host(config, NewTable(name=title, params=params, seats=seats))
+        if (table := _unfinished_table(node)) is None:
+            title = default_table_name(config.nickname)
+            node.host(config, NewTable(name=title, params=params, seats=seats))
+        elif table.descriptor.params == params:
+            node.resume(config, table)
+        else:
+            raise OperatorError(
+                f"the unfinished game in {node.data_dir.root} has other rules: pass its rules to "
+                "return to it, or use another directory"
+            )
+
+    def has_invite(stage: Stage) -> bool:
+        return isinstance(stage, AtTable) or (isinstance(stage, Hosting) and seats > 1)
 
     async with _open_node(host, name, data_dir, listen) as watcher:
-        stage = await watcher.node.stage.wait_for(lambda stage: not isinstance(stage, Joining))
-        if isinstance(stage, Hosting) and seats > 1:
-            yield Player(watcher, stage.lobby.invite)
-        else:
-            yield await _admitted_player(watcher)
+        await watcher.node.stage.wait_for(lambda each: has_invite(each) or each == Stopped())
+        yield await _player_of(watcher)
 
 
 @asynccontextmanager
@@ -86,8 +100,7 @@ async def join_table(
     The node accepts the host's rules. It waits as long as the host needs to start the game, or the
     players need to admit it. It then admits everybody who has its own invite.
 
-    To return to a table after a restart, pass the same `data_dir` and the same invite. The host
-    returns in the same way, with its own invite.
+    To return to a table after a restart, pass the same `data_dir` and the same invite.
 
     Args:
         invite: A `Player.invite`, or an invite from the app or from a command.
@@ -152,8 +165,18 @@ async def _encode_rules(rules: Mapping[str, int | str], seats: int) -> bytes:
     return encoded
 
 
+def _unfinished_table(node: Node) -> Table | None:
+    """Return the node's current table, if its player has hosted it and can still play there."""
+    game = current_game(node.data_dir)
+    return game.unfinished_table if game and game.group in node.results.labels.hosted else None
+
+
 async def _admitted_player(watcher: TableWatcher) -> Player:
     await watcher.table()
+    return await _player_of(watcher)
+
+
+async def _player_of(watcher: TableWatcher) -> Player:
     return Player(watcher, (await Control(watcher.node).call(GetInvite())).invite)
 
 

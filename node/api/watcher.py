@@ -114,7 +114,7 @@ class TableWatcher:
         with self._unless_stalled():
             while not condition():
                 if self._is_closed:
-                    raise NodeEndedError
+                    raise NoTableError("the node has stopped", ErrorCode.NODE_ENDED)
                 if self.is_game_over:
                     raise NoTableError(receipt_text(Receipt(ReceiptCode.GAME_OVER)))
                 await self._changes.changed.wait()

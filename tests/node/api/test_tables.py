@@ -84,6 +84,27 @@ async def test_host_returns_to_its_table_with_its_directory_and_its_own_invite(
         assert (await (await again.sit()).roll()).number == 1
 
 
+async def test_programs_that_are_run_again_return_to_their_game(tmp_path: Path) -> None:
+    host = partial(host_table, "Anna", seats=2, data_dir=tmp_path / "anna")
+    join = partial(join_table, name="Ben", data_dir=tmp_path / "ben")
+    async with host(rules=UNTIMED_RULES) as first, join(first.invite):
+        await (await first.sit()).bet("pass 10")
+    with pytest.raises(OperatorError, match=r"unfinished game in .* has other rules"):
+        async with host():
+            pass
+    async with host(rules=UNTIMED_RULES) as anna, join(first.invite):
+        assert [bet.stake for bet in (await anna.view()).own.bets] == [10]
+        assert (await (await anna.sit()).roll()).number == 1
+
+
+async def test_host_opens_a_new_game_once_its_last_has_ended(tmp_path: Path) -> None:
+    async with host_table("Anna", data_dir=tmp_path) as anna:
+        await (await anna.sit()).command("end game")
+        ended = await anna.wait_for(lambda view: view.ended)
+    async with host_table("Anna", data_dir=tmp_path) as anna:
+        assert (await anna.view()).chain != ended.chain
+
+
 async def test_default_address_is_not_saved_for_later_tables_of_a_new_player(
     tmp_path: Path,
 ) -> None:
