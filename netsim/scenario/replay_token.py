@@ -82,7 +82,8 @@ def parse_token(text: str) -> Token:
     parts = "".join(text.split()).split(":")
     if len(parts) < 6 or parts[0] != PREFIX or not "".join(parts).isprintable():
         raise TokenError(
-            f"{text[:40]!r} is not a token; expected netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST"
+            f"{text[:40]!r} is neither a directory nor a token; "
+            "a token is netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST"
         )
     _, scenario_field, seed, commit, python, digest, *plugins = parts
     for field in plugins:

@@ -189,7 +189,8 @@ def _parse_rule(
 
 def _parse_number(name: str, text: str) -> int:
     if (number := parse_amount(text)) is None:
-        raise OperatorError(f"rule {name}: {' '.join(text.split())!r} is not a whole number")
+        shown = " ".join(text.split())
+        raise OperatorError(f"rule {name}: {shown!r} is not a whole number of at least 0")
     return number
 
 

@@ -136,7 +136,7 @@ def test_report_does_not_expand_a_placeholder_in_the_name(
 
 
 def test_token_with_a_control_character_is_refused(finished: tuple[Outcome, Run]) -> None:
-    with pytest.raises(TokenError, match="is not a token"):
+    with pytest.raises(TokenError, match="is neither a directory nor a token"):
         parse_token(f"{finished[0].token}\x1bc")
 
 

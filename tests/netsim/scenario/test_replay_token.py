@@ -23,8 +23,8 @@ def test_replay_token_round_trips_scenario_seed_and_digest(scenario: Scenario) -
 @pytest.mark.parametrize(
     ("token", "reason"),
     [
-        ("party", "'party' is not a token"),
-        (f"netsim2:{PARTY}:7:abc:3.11:00", "is not a token"),
+        ("party", "'party' is neither a directory nor a token"),
+        (f"netsim2:{PARTY}:7:abc:3.11:00", "is neither a directory nor a token"),
         (f"netsim1:{PARTY}:x:abc:3.11:00", "'x' is not a seed"),
         ("netsim1:party:7:abc:3.11:00", "names 'party', which is not a built-in"),
         ("netsim1:./own.toml:7:abc:3.11:00", "names './own.toml', which is not"),
