@@ -91,6 +91,10 @@ FrameHandler: TypeAlias = Callable[[PeerState, Link, bytes], bool]
 """Handles a frame from a peer's link without blocking. Returns False if the frame is malformed."""
 
 
+class _LoggedRefusalError(LinkRefused):
+    """A failed dial that already has its line in the log."""
+
+
 class Contact(msgspec.Struct, frozen=True):
     """The member in one slot of the table.
 
@@ -563,7 +567,7 @@ class Mesh:
                 return await self._dial(peer.identity, address, is_trusted=is_trusted)
             except LinkRefused as error:
                 log.debug("dial failed peer=%s remote=%s reason=%s", peer.name, address, error)
-                raise
+                raise _LoggedRefusalError(error.fault, error.detail) from error
 
         return await self.run_link_attempt(peer, dial_first(addresses, dial_one), dialed=True)
 
@@ -612,6 +616,8 @@ class Mesh:
         """
         try:
             yield
+        except _LoggedRefusalError:
+            pass
         except LinkRefused as error:
             log.debug("no link opened peer=%s remote=%s reason=%s", name, address, error)
         except Exception:

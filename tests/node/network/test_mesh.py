@@ -676,4 +676,5 @@ async def test_absent_followers_share_one_rate_of_repeated_dials(
     with trio.move_on_after(seconds):
         await mesh.run(Address(HOST, 0))
     dialed = [record for record in caplog.records if record.msg.startswith("dial failed")]
+    assert "no link opened" not in caplog.text
     assert 15 <= len(dialed) <= 15 + seconds / backoff.DIRECT.turn
