@@ -19,8 +19,8 @@ import msgspec
 
 from node.analysis.periods import split_where
 from node.errors import OperatorError
-from node.recording.entries import RUN_REPORT, RUN_START, Entry, RunReportEntry
-from node.recording.ring_buffer import Gap, RingReader, RingSegment
+from node.recording.entries import INPUT, RUN_REPORT, RUN_START, Entry, RunReportEntry
+from node.recording.ring_buffer import Gap, RingReader, RingSegment, is_late
 from node.recording.run_summary import RunReport, is_valid_report
 from node.storage.files import is_present, write_file
 from node.system import user_directory
@@ -74,11 +74,14 @@ class RecordedRun(msgspec.Struct, frozen=True):
     def saved_reports(self) -> list[RunReport] | None:
         """Return the reports that the node saved for the whole run.
 
-        Returns None if the run is incomplete or does not end with valid reports.
+        Returns None if the run is incomplete or does not end with valid reports. Late notes may
+        follow the reports.
         """
         segments = self.segments
         if len(segments) < len(self.parts) or segments[0].kind != RUN_START:
             return None
+        while segments[-1].kind == INPUT and any(map(is_late, segments[-1].read())):
+            segments.pop()
         return read_reports(segments[-1])
 
 

@@ -26,7 +26,7 @@ from consensus.protocol.messages import (
 from consensus.protocol.timing import CLOCK_STEP_MS_MAX
 from node.analysis.periods import Period, overlap_ms
 from node.analysis.sources import Recording
-from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart
+from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart, is_late_note
 from node.recording.notes import Note, PhonesChanged, Suspended, decode_note
 
 CLOCK_PERIOD_MS = 600_000
@@ -207,7 +207,8 @@ class _TrafficReader:
         self._last_blocks: list[ReceivedBlock] = []  # The last two, oldest first.
 
     def add(self, entry: Input) -> None:
-        self._advance(entry.mono_ms, entry.wall_ms)
+        if not is_late_note(entry.kind, entry.arguments):
+            self._advance(entry.mono_ms, entry.wall_ms)
         for value, frame in entry.arguments:
             if entry.kind == InputKind.RECEIVE:
                 self.traffic.frames_ms[value].append(self._now.ms)

@@ -8,7 +8,7 @@ until they are revealed, and signatures are recorded as call results.
 """
 
 import enum
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from typing import Annotated, TypeAlias
 
 import msgspec
@@ -90,6 +90,19 @@ _PEER_KINDS = {InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.RECEIVE}
 _SINGLE_ARGUMENT_KINDS = {
     InputKind.PEER_UP, InputKind.PEER_DOWN, InputKind.ENTROPY, InputKind.SLOW_SYNC, InputKind.NOTE
 }  # fmt: skip
+
+
+LATE = 1
+"""The number in the argument of a late `NOTE`, which a node appends to a run that is over.
+
+Such a note quotes a log line that the run could not take, or one of a later start that failed. It
+does not extend the run, and its monotonic time is 0.
+"""
+
+
+def is_late_note(kind: int, arguments: Sequence[tuple[int, bytes]]) -> bool:
+    """Return True if these are the fields of an input that is a `LATE` note."""
+    return kind == InputKind.NOTE and any(number == LATE for number, _ in arguments)
 
 
 def describe_error(error: BaseException | None) -> str:

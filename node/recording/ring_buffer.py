@@ -8,11 +8,12 @@ Entries are buffered in memory briefly, so that recording never delays a vote. F
 because the operating system still writes out the data of a killed process.
 
 A spare file reserves space for the reason why a recording has failed, such as a full disk. It then
-becomes the last file of the ring.
+becomes the last file of the ring, and also takes the node's last log lines.
 """
 
 import logging
 import os
+from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from hashlib import sha256
@@ -28,13 +29,17 @@ from msgspec import DecodeError, Meta, msgpack
 from node import system
 from node.recording.entries import (
     INPUT,
+    LATE,
     RUN_REPORT,
     RUN_START,
     BareInput,
     Entry,
+    Input,
     InputKind,
     RunReportEntry,
+    is_late_note,
 )
+from node.recording.notes import Logged, Note, decode_note
 from node.recording.recorder import EntryValues
 
 log = logging.getLogger(__name__)
@@ -125,6 +130,7 @@ class RecordingRing:
         self._size = 0
         self._is_stopped = self._is_in_spare = self._has_written = False
         self._times: EntryValues = ()  # Those of the first input of the latest flush.
+        self._late_notes = deque[EntryValues](maxlen=SEGMENT_ENTRIES_MAX)
 
     def append(self, entry: EntryValues) -> None:
         """Buffer an entry. It is encoded later, so the caller must not modify it."""
@@ -133,6 +139,11 @@ class RecordingRing:
         if not self._buffer:
             self._has_entries.set()
         self._buffer.append(entry)
+
+    def append_late(self, wall_ms: int, note: Note) -> None:
+        """Keep a `LATE` note for `close` to write. It is dropped if no run was ever recorded."""
+        arguments = [(LATE, msgpack.encode(note))]
+        self._late_notes.append((INPUT, InputKind.NOTE, 0, wall_ms, arguments, (), (), ""))
 
     def is_run_too_long(self) -> bool:
         """Return True if the current run exceeds `RUN_BYTES_MAX`, so a new run should start."""
@@ -147,12 +158,23 @@ class RecordingRing:
             self.flush()
 
     def close(self) -> None:
-        """Flush the remaining entries and close the file."""
+        """Write the remaining entries and the late notes, and close the file."""
         self.flush(ends_run=True)
+        with suppress(OSError):
+            self._write_late_notes()
         self._is_stopped, self._is_in_spare = True, False
         self._close_file()
         with suppress(OSError):
             (self._ring_dir / SPARE_FILE).unlink()
+
+    def _write_late_notes(self) -> None:
+        notes = [*self._late_notes]
+        self._late_notes.clear()
+        room = SPARE_BYTES - self._size - _SEGMENT_HEADER.size
+        while self._is_in_spare and notes and len(msgpack.encode(notes)) > room:
+            del notes[0]
+        if notes and (self._is_in_spare or not self._is_stopped) and ring_files(self._ring_dir):
+            self._write_segment(msgpack.encode(notes))
 
     def _close_file(self) -> None:
         file, self._file = self._file, None
@@ -187,8 +209,14 @@ class RecordingRing:
         if self._is_stopped:
             self._run_bytes = 0
         for entry in entries if self._is_in_spare else ():
-            if entry[1] == InputKind.END:
-                self._write_to_spare(InputKind.END, entry[2:4], str(entry[-1]))
+            match entry:
+                case [_, InputKind.END, *_]:
+                    self._write_to_spare(InputKind.END, entry[2:4], str(entry[-1]))
+                case [_, InputKind.NOTE, _, int(wall_ms), [(_, bytes(data))], *_]:
+                    if isinstance(note := decode_note(data), Logged):
+                        self.append_late(wall_ms, note)
+                case _:
+                    pass
 
     def _write_entries(self, entries: Sequence[EntryValues], *, ends_run: bool) -> None:
         self._times = next((entry[2:4] for entry in entries if entry[0] != RUN_START), self._times)
@@ -414,12 +442,17 @@ def _decode_entries(path: Path, content: bytes) -> Iterator[Entry | Gap]:
 
 
 def newest_entry(data_dir: Path) -> Entry | None:
-    """Return the last readable entry of the recording in `data_dir`, or None."""
+    """Return the last readable entry of the recording in `data_dir`, except for late notes."""
     for path in reversed(ring_files(data_dir / RING_DIR)):
-        entries = [entry for entry in read_entries([path]) if not isinstance(entry, Gap)]
-        if entries:
-            return entries[-1]
+        for entry in reversed([*read_entries([path])]):
+            if not (isinstance(entry, Gap) or is_late(entry)):
+                return entry
     return None
+
+
+def is_late(entry: Entry | Gap) -> bool:
+    """Return True if an entry is a `LATE` note."""
+    return isinstance(entry, Input) and is_late_note(entry.kind, entry.arguments)
 
 
 def _split_segments(data: bytes, previous_hash: bytes) -> Iterator[tuple[bytes, bytes, bool]]:

@@ -26,7 +26,7 @@ from consensus.protocol.messages import (
 )
 from consensus.protocol.validators import ValidatorIndex
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN, ClockLog, ClockPeriod, OffsetMs
-from node.recording.entries import InputKind, WallMs
+from node.recording.entries import InputKind, WallMs, is_late_note
 from node.recording.notes import Suspended, decode_note
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted
 from node.replica.names import validate_name
@@ -324,6 +324,8 @@ class RunObserver:
 
         A running node calls this for every input, so it must be fast.
         """
+        if not mono_ms and is_late_note(kind, arguments):
+            return
         wall_ms = self._clock.read(mono_ms, wall_ms)
         if self._first and (kind == InputKind.CUT or self.report.runs[-1].end == LOST):
             self._observe_cut(kind, mono_ms, wall_ms, error)

@@ -8,6 +8,8 @@ from typing import TypeVar
 import pytest
 import trio
 
+from node.analysis.sources import Recording
+from node.analysis.summary import summarize_recordings
 from node.control.control import Control, NodeAccess
 from node.control.control_socket import open_control
 from node.control.requests import GetWarnings, NextGame
@@ -27,6 +29,7 @@ from node.lifecycle.node import (
     Stopped,
 )
 from node.network.invite import Invite, parse_invite
+from node.recording.ring_buffer import newest_entry
 from node.replica.membership import EndGame, SetLocked
 from node.runtime.events import BlockFinalized, StageChanged
 from node.storage.config import Config, DataDir
@@ -235,3 +238,35 @@ async def test_wrong_opening_stack_or_unknown_host_stays_a_warning_until_the_pla
         carla.go_home()
         await reach(carla, AtHome)
         assert carla.notices.warnings == ()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("reason", ["store.db is damaged", "cannot listen on"])
+async def test_error_that_keeps_a_table_from_opening_is_logged_and_quoted(
+    tmp_path: Path, reason: str
+) -> None:
+    (port,) = free_ports(1)
+    async with node_at_home(tmp_path, "Anna") as node:
+        table = store_table(node, "Anna", port)
+        root = node.data_dir.table_dir(table.chain_id).root
+        node.resume(config_of("Anna", port), table)
+        await reach(node, AtTable)
+        node.go_home()
+        await reach(node, AtHome)
+        before, last_entry = summarize_recordings([Recording(root)]), newest_entry(root)
+        if is_damaged := "damaged" in reason:
+            (root / "store.db").write_bytes(b"x" * 8_192)
+            (root / "store.db-wal").unlink(missing_ok=True)
+        async with await occupy(Address(HOST, port)):
+            node.resume(config_of("Anna", port), table)
+            await reach(node, AtHome)
+    logged = (node.data_dir.root / "node.log").read_text("utf-8").splitlines()
+    assert [reason in line for line in logged if "level=ERROR" in line] == [True]
+    for force_replay in False, True:
+        after = summarize_recordings([Recording(root, force_replay)])
+        assert [reason in each.text for each in after.quotes if each.level == "error"] == [True]
+        assert after.has_problems
+        assert not after.gaps
+        assert after.table.reports[0].runs[0] == before.table.reports[0].runs[0]
+    assert all(run.recorded.saved_reports() for run in Recording(root).runs())
+    assert (newest_entry(root) == last_entry) == is_damaged

@@ -1,5 +1,7 @@
 """Recording files are size-limited, hash-chained and readable after any kind of crash."""
 
+import errno
+import os
 from contextlib import closing
 from pathlib import Path
 
@@ -9,6 +11,7 @@ import trio
 
 from node.recording import ring_buffer as ring
 from node.recording.entries import RUN_START, Input, InputKind
+from node.recording.notes import Level, Logged, decode_note
 from node.recording.recorder import EntryValues
 from node.recording.ring_buffer import (
     RING_DIR,
@@ -192,3 +195,30 @@ def test_large_run_reports_take_a_small_fraction_of_the_recording_space(tmp_path
     assert read(tmp_path) == entries
     size = sum(path.stat().st_size for path in ring_files(tmp_path / RING_DIR))
     assert 110_000 < size < 140_000
+
+
+@pytest.mark.parametrize("count", [2, 500])
+def test_last_log_lines_are_kept_in_the_spare_file_if_the_disk_is_full(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    def fail_once(_file: int, _data: bytes) -> int:
+        monkeypatch.undo()
+        raise OSError(errno.ENOSPC, "No space left on device")
+
+    lines = [Logged(Level.ERROR, (f"line {number} {'.' * 200}",)) for number in range(count)]
+    with closing(RecordingRing(tmp_path)) as recording:
+        recording.append(to_values(deadline_input(1)))
+        recording.flush()
+        for line in lines[:-1]:
+            arguments = ((0, msgspec.msgpack.encode(line)),)
+            recording.append(to_values(Input(InputKind.NOTE, 2, 2, arguments, (), (), "")))
+        recording.append(to_values(Input(InputKind.END, 3, 3, (), (), (), "the disk is full")))
+        monkeypatch.setattr(os, "write", fail_once)
+        recording.flush()
+        recording.append_late(4, lines[-1])
+    entries = [entry for entry in read(tmp_path) if isinstance(entry, Input)]
+    assert entries == read(tmp_path)
+    assert [entry.kind for entry in entries[1:3]] == [InputKind.CUT, InputKind.END]
+    kept = [decode_note(entry.arguments[0][1]) for entry in entries[3:]]
+    assert kept == lines[-max(len(kept), 2) :]
+    assert ring_files(tmp_path / RING_DIR)[-1].stat().st_size == ring.SPARE_BYTES
