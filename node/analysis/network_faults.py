@@ -22,7 +22,7 @@ from node.analysis.incidents import CONNECT_MS, Incident, Kind, Table, account_f
 from node.analysis.node_faults import absences, running_periods, suspensions
 from node.analysis.periods import Period, group_overlapping, merge_periods, overlap_ms, subtract
 from node.analysis.traffic import Traffic
-from node.time_format import format_duration
+from node.time_format import format_duration, format_time
 from transport.link import IDLE_TIMEOUT_SECONDS, PING_SECONDS, TIMEOUT_POLL_SECONDS
 
 GAP_MS_MIN = 2_000
@@ -425,7 +425,7 @@ def _is_between_sides(gap: _Gap, incident: Incident) -> bool:
 
 
 def _unreachable(table: Table, gaps: Sequence[_Gap]) -> Iterator[Incident]:
-    """Yield an incident for each period in which members without a recording were silent."""
+    """Yield an incident for each period of silence that the senders' recordings do not cover."""
     # Links also close when everyone stops at the end of the play session.
     gaps = [gap for gap in gaps if gap.overdue_ms >= GAP_MS_MIN]
     by_sender = [
@@ -439,12 +439,29 @@ def _unreachable(table: Table, gaps: Sequence[_Gap]) -> Iterator[Incident]:
         by_sender, lambda group: (group[0].due_ms, group[0].due_ms + GAP_MS_MIN)
     ):
         together = [gap for group in groups for gap in group]
-        senders = table.join(sorted({gap.sender for gap in together}))
+        senders = sorted({gap.sender for gap in together})
         receivers = table.join(sorted({gap.receiver for gap in together}))
         start_ms, end_ms = _period_of(table, together)
         length = "any more" if end_ms is None else f"for {format_duration(end_ms - start_ms)}"
-        text = (
-            f"{receivers} received nothing from {senders} {length}; without a recording from "
-            f"{senders}, this may be a stop, a crash, a pause or a network fault at either end"
-        )
+        doubts = "; ".join(_doubts(table, senders, end_ms or table.end_ms))
+        text = f"{receivers} received nothing from {table.join(senders)} {length}; {doubts}"
         yield Incident(Kind.UNKNOWN, (), start_ms, end_ms, text)
+
+
+def _doubts(table: Table, senders: Sequence[int], end_ms: int) -> Iterator[str]:
+    """Say what the recordings lack about members that were silent until `end_ms`."""
+    causes = "this may be a stop, a crash, a pause or a network fault at either end"
+    if unrecorded := [slot for slot in senders if slot not in table.recorded]:
+        yield f"without a recording from {table.join(unrecorded)}, {causes}"
+    for report, is_running in zip(table.reports, table.live, strict=True):
+        if report.me not in senders or report not in table.recorded.values():
+            continue
+        name, last_ms = table.name(report.me), report.runs[-1].until_ms
+        if is_running and last_ms < end_ms:
+            yield (
+                f"{name}'s node was still running, but its recording has nothing after "
+                f"{format_time(last_ms)}: it may have hung or been paused, or the recording is "
+                "incomplete; see its node.log"
+            )
+        else:
+            yield f"{name}'s recording does not cover this time, so {causes}"

@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Hashable, Iterator, Sequence
+from functools import reduce
 from typing import NamedTuple
 
 import msgspec
@@ -9,7 +10,7 @@ import msgspec
 from node.analysis.incidents import CONNECT_MS, LogEntry, Table
 from node.recording.entries import TIME_MS_MAX
 from node.recording.notes import Level
-from node.recording.quotes import variant_of
+from node.recording.quotes import common_part, variant_of
 
 QUOTES_MAX, VARIANTS_SHOWN = 12, 4
 """The most quotes in the summary of one table, and the most of one message."""
@@ -28,7 +29,7 @@ class Quote(msgspec.Struct, frozen=True):
         start_ms: The Unix time of the first line.
         end_ms: The Unix time of the last line.
         count: The number of lines of all these nodes.
-        text: The first line. It is safe to print.
+        text: What the lines have in common. It is safe to print.
     """
 
     level: Level
@@ -69,7 +70,7 @@ def _fold(entries: Sequence[LogEntry]) -> Quote:
         first.start_ms,
         max(entry.end_ms for entry in entries),
         sum(entry.note.count for entry in entries),
-        first.note.text,
+        reduce(common_part, (entry.note for entry in entries)).text,
     )
 
 

@@ -31,9 +31,10 @@ from node.recording.entries import (
     RunStart,
 )
 from node.recording.hash_substitution import observe_hashes, substituting_sha256
-from node.recording.notes import OMITTED, Logged, decode_note
+from node.recording.notes import OMITTED, QUOTE_CHARS_MAX, Logged, decode_note
 from node.recording.ring_buffer import Gap, RingSegment
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
+from node.texts import join_names
 
 # CBOR prefixes of a 32-byte key, a short text and a long text.
 _KEY, _TEXT, _LONG_TEXT = b"\x58\x20", 0x60, 0x78
@@ -132,12 +133,19 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
                 return b""
             case Logged() as note:
                 values = (
-                    self.names.get(value, OMITTED) if isinstance(value, str) else value
+                    self._redact_value(value) if isinstance(value, str) else value
                     for value in note.values
                 )
                 return encode(msgspec.structs.replace(note, values=tuple(values)))
             case _:
                 return data
+
+    def _redact_value(self, text: str) -> str:
+        """Return the pseudonyms for a name or a list of names, and `OMITTED` for any other text."""
+        names = [text] if text in self.names else re.split(r", | and ", text)
+        if all(name in self.names for name in names):
+            return join_names([self.names[name] for name in names])[:QUOTE_CHARS_MAX]
+        return OMITTED
 
     def _rewrite_reports(self, segment: RingSegment) -> bytes | None:
         if (run_reports := read_reports(segment)) is None:

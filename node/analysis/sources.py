@@ -22,6 +22,7 @@ from node.analysis.run_cache import RecordedRun, map_runs_cached, runs_of
 from node.errors import OperatorError
 from node.recording.clock_log import SteadyClock
 from node.recording.entries import TIME_MS_MAX, Entry, Input, RunStart
+from node.recording.log_setup import LOG_FILE
 from node.recording.playback import Playback
 from node.recording.ring_buffer import RING_DIR, Gap, read_entries, ring_files
 from node.recording.run_summary import (
@@ -194,10 +195,26 @@ def find_sources(paths: Sequence[Path]) -> list[Recording]:
     """Return the recordings in data directories, table directories, their parents or bundles.
 
     Raises:
-        OperatorError: A path contains no recording.
+        OperatorError: A path does not exist, or none of them contains a recording.
     """
-    found = (source for path in paths for source in _sources_at(path))
+    found = [source for path in paths for source in _sources_at(path)]
+    if not found:
+        raise OperatorError("; ".join(missing_recordings(paths)))
     return [*{source.data_dir.resolve(): source for source in found}.values()]
+
+
+def missing_recordings(paths: Sequence[Path]) -> list[str]:
+    """Return a sentence about each directory among `paths` that contains no recording."""
+    return [
+        f"{path} contains no recording; "
+        + (
+            f"see its {LOG_FILE}"
+            if (path / LOG_FILE).exists()
+            else "a node creates one while it runs"
+        )
+        for path in paths
+        if path.is_dir() and not _sources_at(path)
+    ]
 
 
 def recordings_of_node(path: Path) -> list[Recording]:
@@ -214,7 +231,7 @@ def _sources_at(path: Path) -> list[Recording]:
     for directories in [root], root.glob("*/"), root.glob("*/*/"):
         if sources := [*chain.from_iterable(map(recordings_of_node, sorted(directories)))]:
             return sources
-    raise OperatorError(f"{path} contains no recording; a node creates one while it runs")
+    return []
 
 
 class RunStarted(msgspec.Struct, frozen=True):

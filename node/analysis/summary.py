@@ -26,8 +26,11 @@ from node.time_format import format_duration, format_time, local_time
 from node.views.wording import plural
 
 LABEL_WIDTH = max(map(len, Kind)) + len("?")
-EARLY_MS = 5_000
-"""A line that is this much older than the recordings is from a lobby or an earlier table."""
+MARGIN_MS = 5_000
+"""A line that is this much older than the recordings is from a lobby or an earlier table.
+
+One that is this much newer is from a start that failed.
+"""
 
 
 class RecordingSummary(msgspec.Struct, frozen=True):
@@ -79,6 +82,15 @@ class RecordingSummary(msgspec.Struct, frozen=True):
             for _, note in traffic.notes_of(Packets)
         )
 
+    def _cut_short(self) -> list[int]:
+        """Return the members whose recording has failed, or has a run that ends unexplained."""
+        slots = {slot for slot, traffic in self.table.traffic.items() if traffic.cuts}
+        for report, is_running in zip(self.table.reports, self.table.live, strict=True):
+            ended = report.runs[:-1] if is_running else report.runs
+            if report.me is not None and any(run.end is None for run in ended):
+                slots.add(report.me)
+        return sorted(slots)
+
     def hints(self, options: str) -> Iterator[str]:
         """Lines that tell the reader how to learn more about the problems, if there are any.
 
@@ -88,6 +100,11 @@ class RecordingSummary(msgspec.Struct, frozen=True):
             yield (
                 f"missing   no recording of {self.table.join(unrecorded)}; a partition or a slow "
                 "link may show only if you add their data directories"
+            )
+        if self.incidents and (cut_short := self._cut_short()):
+            yield (
+                "missing   the last warnings and errors may be only in the node.log of "
+                f"{self.table.join(cut_short)}"
             )
         if any(map(self._may_be_packet_loss, self.incidents)):
             yield "missing   no count of lost packets, which can look like a slow or one-way link"
@@ -100,7 +117,7 @@ class RecordingSummary(msgspec.Struct, frozen=True):
 
 
 class SessionSummary(msgspec.Struct, frozen=True):
-    """The summaries of the tables in a period, and a line for each table that is unreadable."""
+    """The summaries of the tables in a period, and a line for each unreadable table or path."""
 
     tables: Sequence[tuple[RecordedTable, RecordingSummary]]
     unreadable: Sequence[str] = ()
@@ -109,6 +126,16 @@ class SessionSummary(msgspec.Struct, frozen=True):
     def has_problems(self) -> bool:
         """True if any table had a problem."""
         return any(summary.has_problems for _, summary in self.tables)
+
+    @property
+    def is_inconclusive(self) -> bool:
+        """True if the recordings cannot rule out a problem."""
+        return bool(self.gaps) or self._has_unknown_cause
+
+    @property
+    def _has_unknown_cause(self) -> bool:
+        incidents = (each for _, summary in self.tables for each in summary.incidents)
+        return any(each.kind is Kind.UNKNOWN for each in incidents)
 
     @property
     def gaps(self) -> list[str]:
@@ -130,6 +157,8 @@ class SessionSummary(msgspec.Struct, frozen=True):
         if affected := sum(summary.has_problems for _, summary in self.tables):
             if count > 1:
                 lines.append(f"problems found at {affected} of {count} tables")
+        elif self._has_unknown_cause:
+            lines.append("inconclusive: the recordings do not show whether this was a problem")
         elif not any(summary.incidents for _, summary in self.tables):
             lines.append(self._all_clear())
         return "\n".join(lines).rstrip()
@@ -179,8 +208,9 @@ def count_text(quote: Quote) -> str:
 def quote_text(quote: Quote, table: Table) -> str:
     """Say which nodes logged a line, and quote it."""
     names = some_names([table.name(slot) for slot in quote.nodes])
-    is_early = quote.end_ms < table.start_ms - EARLY_MS
-    return f"{names} logged{' earlier' * is_early}: {quote.text}"
+    is_early = quote.end_ms < table.start_ms - MARGIN_MS
+    is_late = quote.start_ms > table.end_ms + MARGIN_MS
+    return f"{names} logged{' earlier' * is_early}{' later' * is_late}: {quote.text}"
 
 
 def lost_text(incident: Incident) -> str:
@@ -207,10 +237,16 @@ def stall_text(stall: SharedStall) -> str:
 
 
 def summarize_session(
-    tables: Sequence[RecordedTable], since_ms: int = 0, until_ms: int = TIME_MS_MAX
+    tables: Sequence[RecordedTable],
+    since_ms: int = 0,
+    until_ms: int = TIME_MS_MAX,
+    missing: Sequence[str] = (),
 ) -> SessionSummary:
-    """Summarize each table for a range of Unix times. Raises `NothingRecordedError`."""
-    summaries, gaps = [], []
+    """Summarize each table for a range of Unix times. Raises `NothingRecordedError`.
+
+    `missing` describes the paths that contain no recording.
+    """
+    summaries, gaps = [], [*missing]
     for table in tables:
         try:
             summaries.append((table, summarize_recordings(table.sources, since_ms, until_ms)))

@@ -25,7 +25,13 @@ from node.analysis.perfetto import trace_events
 from node.analysis.periods import Period
 from node.analysis.pseudonyms import original_segments, pseudonyms_for
 from node.analysis.recording_report import report_of_recordings
-from node.analysis.sources import Recording, find_sources, play_sessions, recordings_of_node
+from node.analysis.sources import (
+    Recording,
+    find_sources,
+    missing_recordings,
+    play_sessions,
+    recordings_of_node,
+)
 from node.analysis.summary import summarize_session, summary_to_dict
 from node.analysis.tables import RecordedTable, group_by_table
 from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, format_event
@@ -117,11 +123,15 @@ class _Selection(msgspec.Struct, frozen=True, dict=True):
     since: str | None
     until: str | None
     force_replay: bool = False
+    warns: bool = True
+    """Whether to name the directories without a recording on standard error."""
 
     @cached_property
     def all_tables(self) -> list[RecordedTable]:
         """The tables that match `--table`, at any time."""
         sources = [Recording(each.data_dir, self.force_replay) for each in find_sources(self.paths)]
+        for text in missing_recordings(self.paths) if self.warns else ():
+            click.echo(printable(text), err=True)
         tables = group_by_table(sources)
         if matching := [table for table in tables if table.id.startswith(self.table_id)]:
             return matching
@@ -245,16 +255,17 @@ def _to_kind(kind: str) -> str:
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object.")
 def summary(selection: _Selection, *, replay: bool, as_json: bool) -> int:
     """Summarize the last play session."""
-    selection = msgspec.structs.replace(selection, force_replay=replay)
+    selection = msgspec.structs.replace(selection, force_replay=replay, warns=False)
     with showing_activity(READING):
-        report = summarize_session(selection.require_tables(), *selection.period)
+        tables, missing = selection.require_tables(), missing_recordings(selection.paths)
+        report = summarize_session(tables, *selection.period, missing)
     _print_sanitized(json.dumps(summary_to_dict(report)) if as_json else report.text)
     first_ms, _ = selection.sessions[0]
     if selection.since is None and not as_json and first_ms < selection.period[0]:
         click.echo(f"earlier   recordings go back to {format_date(first_ms)}; see --since")
     if report.has_problems:
         return EXIT_PROBLEM
-    return EXIT_INCONCLUSIVE if report.gaps else EXIT_OK
+    return EXIT_INCONCLUSIVE if report.is_inconclusive else EXIT_OK
 
 
 @log.command()
@@ -341,6 +352,8 @@ def diff(selection: _Selection) -> int:
     compared with the votes that this version would cast, which finds a node that follows different
     rules.
     """
+    if missing := missing_recordings(selection.paths):  # The others cannot vouch for that node.
+        raise OperatorError("; ".join(missing))
     if len(selection.paths) < 2 and all(len(table.sources) < 2 for table in selection.all_tables):
         raise click.UsageError(
             "give the data directories of two or more nodes, or a bundle of them"

@@ -87,7 +87,7 @@ class Level(enum.StrEnum):
 
 
 class Logged(_Note, frozen=True, tag="log"):
-    """The node has logged a line, or `count` similar lines of which this is the first.
+    """The node has logged a line, or `count` similar lines. What differs in them is `OMITTED`.
 
     The line is split like a template string (PEP 750): each of `values` follows one of `strings`.
 

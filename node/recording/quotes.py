@@ -166,14 +166,30 @@ def _level_of(record: logging.LogRecord) -> Level:
 
 def variant_of(note: Logged) -> tuple[str, ...]:
     """Return what tells apart the lines of one message. Numbers, addresses and keys do not."""
-    return tuple(without_variable_parts(value) for value in note.values if isinstance(value, str))
+    texts = (value if isinstance(value, str) else "" for value in note.values)
+    return tuple(without_variable_parts(text).replace(OMITTED, "") for text in texts)
+
+
+def common_part(note: Logged, similar: Logged) -> Logged:
+    """Return `note` with `OMITTED` for each number or word that differs in a similar line."""
+    return replace(note, values=tuple(map(_common_value, note.values, similar.values)))
+
+
+def _common_value(value: str | int, other: str | int) -> str | int:
+    if value == other:
+        return value
+    words, other_words = str(value).split(), str(other).split()
+    if len(words) != len(other_words):
+        return OMITTED
+    pairs = zip(words, other_words, strict=True)
+    return " ".join(word if word == other_word else OMITTED for word, other_word in pairs)
 
 
 @dataclass(slots=True)
 class _Repeats:
-    """Similar lines that are not recorded yet. `first` quotes the one at `first_ms`."""
+    """Similar lines that are not recorded yet. `common` quotes what they have in common."""
 
-    first: Logged
+    common: Logged
     count: int = 0
     first_ms: int = 0
     last_ms: int = 0
@@ -219,7 +235,8 @@ class LogQuotes(logging.Handler):
             note = replace(note, values=(OMITTED,) * len(note.values))
         repeats = variants.setdefault(variant_of(note), _Repeats(note))
         if not repeats.count:
-            repeats.first, repeats.first_ms = note, now_ms
+            repeats.common, repeats.first_ms = note, now_ms
+        repeats.common = common_part(repeats.common, note)
         repeats.count += 1
         repeats.last_ms = now_ms
 
@@ -240,7 +257,7 @@ class LogQuotes(logging.Handler):
                     continue
                 if repeats.count:
                     yield replace(
-                        repeats.first,
+                        repeats.common,
                         count=min(repeats.count, _COUNT_MAX),
                         ago_ms=min(now_ms - repeats.first_ms, _COUNT_MAX),
                         span_ms=min(repeats.last_ms - repeats.first_ms, _COUNT_MAX),

@@ -16,7 +16,7 @@ from node.analysis.stalls import find_stalls
 from node.analysis.summary import RecordingSummary, SessionSummary, incident_to_dict, summarize
 from node.analysis.tables import RecordedTable
 from node.analysis.traffic import ReceivedBlock, Stamp, Traffic
-from node.recording.run_summary import STOPPED, NodeReport, NodeRun, Stall
+from node.recording.run_summary import LOST, STOPPED, NodeReport, NodeRun, Stall
 
 NAMES = ("anna", "ben", "carla", "dan")
 EVERYONE = ANNA, BEN, CARLA, DAN = 0, 1, 2, 3
@@ -360,3 +360,35 @@ def test_only_short_pauses_in_a_row_are_one_incident(
     starts_ms = [FAULT_START_MS + turn * step_ms for turn in range(3)]
     session.reports[DAN].freezes = [(ms, ms + length_ms) for ms in starts_ms]
     assert session.causes() == [(Kind.PAUSE, (DAN,))] * count
+
+
+def test_hung_node_is_not_said_to_have_no_recording(session: Session) -> None:
+    session.silence(DAN, (FAULT_START_MS, END_MS))
+    session.reports[DAN].runs[:] = [NodeRun(START_MS, FAULT_START_MS)]
+    (incident,) = session.summary(live=DAN).incidents
+    assert "dan's node was still running, but its recording has nothing after" in incident.text
+    assert "without a recording" not in incident.text
+
+
+def test_silence_after_a_recording_has_failed_is_said_to_be_outside_it(session: Session) -> None:
+    session.silence(DAN, (FAULT_START_MS, END_MS))
+    session.reports[DAN].runs[:] = [NodeRun(START_MS, FAULT_START_MS, LOST)]
+    (incident,) = session.summary().incidents
+    assert "dan's recording does not cover this time" in incident.text
+
+
+@pytest.mark.parametrize("end", [None, STOPPED])
+def test_summary_points_to_the_log_of_a_node_whose_recording_breaks_off(
+    session: Session, end: str | None
+) -> None:
+    session.silence(DAN, (FAULT_START_MS, END_MS))
+    session.reports[DAN].runs[:] = [NodeRun(START_MS, FAULT_START_MS, end)]
+    hints = "\n".join(session.summary().hints(""))
+    assert ("only in the node.log of dan" in hints) == (end is None)
+
+
+def test_silence_of_unknown_cause_is_inconclusive(session: Session) -> None:
+    session.silence(DAN)
+    summary = SessionSummary([(RecordedTable("", ()), session.summary([ANNA, BEN, CARLA]))])
+    assert (summary.has_problems, summary.is_inconclusive) == (False, True)
+    assert summary.text.splitlines()[-1].startswith("inconclusive: ")

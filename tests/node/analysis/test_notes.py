@@ -113,6 +113,11 @@ def test_only_a_logged_error_is_a_problem_by_itself(level: Level) -> None:
     assert ("it happened" in summary.text) == (level is not Level.INFO)
 
 
+def test_error_of_a_later_start_is_marked_as_later() -> None:
+    notes: Notes = [(END_MS + 86_400_000, Logged(Level.ERROR, ("failed",)))]
+    assert "anna logged later: failed" in summary_of(1, {ANNA: notes}).text
+
+
 def test_many_warnings_are_cut_short_and_hide_no_error() -> None:
     notes = [warning(9, "refused reason=", "x" * length) for length in range(5_000)]
     notes += [warning(10, f"message {number}") for number in range(QUOTES_MAX - 1)]
@@ -217,3 +222,20 @@ def test_silent_phone_names_only_its_own_node_s_recent_change_of_address(
     notes[computer].append((ms, ComputerChanged(Change.NEW_ADDRESS)))
     (away,) = (each for each in summary_of(2, notes).incidents if each.is_of_phones)
     assert ("changed its network address" in away.text) == is_named
+
+
+@pytest.mark.parametrize(
+    ("values", "shown"),
+    [
+        (["192.0.2.1:7000", "192.0.2.1:7000"], "192.0.2.1:7000"),
+        (["192.0.2.1:7000", "192.0.2.1:7001", "192.0.2.1:7000"], "…"),
+        (["192.0.2.1:7000", "…"], "…"),
+        (["no route to 192.0.2.1:7000", "no route to 192.0.2.2:7000"], "no route to …"),
+        ([6, 5, "…"], "…"),
+    ],
+)
+def test_folded_quote_shows_no_value_that_differed(values: list[str | int], shown: str) -> None:
+    notes: dict[int, Notes] = {
+        me: [(9_000, Logged(Level.WARNING, ("x=",), (value,)))] for me, value in enumerate(values)
+    }
+    assert [each.text for each in summary_of(len(values), notes).quotes] == [f"x={shown}"]

@@ -6,15 +6,17 @@ import zipfile
 from pathlib import Path
 from shutil import rmtree
 
+import msgspec
 import pytest
 from msgspec import to_builtins
 from msgspec.structs import replace
 
 from consensus.encoding import decode_as, encode
-from node.analysis.pseudonyms import generate_pseudonyms
+from node.analysis.pseudonyms import generate_pseudonyms, pseudonyms_for
 from node.analysis.sources import find_sources, replay_entries
 from node.recording.entries import INPUT, InputKind, RunStart
 from node.recording.hash_substitution import observe_hashes
+from node.recording.notes import Level, Logged, decode_note
 from node.recording.ring_buffer import RecordingRing, read_entries
 from node.replica.genesis import Join, MemberKeys
 from node.replica.membership import Member, new_member, request_id
@@ -189,3 +191,14 @@ def test_pseudonym_has_the_same_byte_length_as_the_name(name: str) -> None:
 def test_pseudonyms_of_different_players_are_not_equivalent_names() -> None:
     names = generate_pseudonyms([], (f"player {number}" for number in range(100))).names
     assert len(set(map(name_key, names.values()))) == len(names)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_quoted_list_of_names_keeps_its_pseudonyms(healthy_table: Path) -> None:
+    (source,) = find_sources([healthy_table / "node-0"])
+    pseudonyms = pseudonyms_for([run.recorded for run in source.runs()])
+    names = "player 0, player 1 and player 2"
+    note = Logged(Level.WARNING, ("offline=", " other="), (names, "player 0 and Cleo"))
+    redacted = decode_note(pseudonyms._redact_note(msgspec.msgpack.encode(note)))
+    assert redacted == msgspec.structs.replace(note, values=(pseudonymized(names), "…"))

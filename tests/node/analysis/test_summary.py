@@ -331,3 +331,20 @@ def test_path_without_a_recording_is_inconclusive_and_named_in_the_error(
     code, output = log(tmp_path / path_name)
     assert code == 2
     assert path_name in output
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_directory_without_a_recording_is_named_and_the_others_are_read(
+    healthy_table: Path, log: LogCommand, tmp_path: Path
+) -> None:
+    paths = healthy_table / "node-0", healthy_table / "node-1", tmp_path
+    missing = f"{tmp_path} contains no recording"
+    code, output = log(*paths)
+    assert (code, output.count(missing)) == (2, 1)
+    assert "recorded by the nodes of player 0 and player 1\n" in output
+    for command, expected in (["show", "--kind", "final"], 0), (["diff"], 2):
+        code, output = log(*command, *paths)
+        assert (code, output.count(missing)) == (expected, 1)
+    (tmp_path / "node.log").touch()
+    assert f"{missing}; see its node.log" in log(tmp_path)[1]

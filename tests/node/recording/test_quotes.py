@@ -105,7 +105,7 @@ def test_repeats_are_counted_until_they_are_due(monkeypatch: pytest.MonkeyPatch)
             log.warning("refused remote=%s", Address("192.0.2.1", port))
         assert not reported(collector)
     now_ms = REPEAT_MS
-    assert reported(collector) == [("refused remote=192.0.2.1:2", 5_000)]
+    assert reported(collector) == [("refused remote=…", 5_000)]
 
 
 def test_flood_of_different_texts_is_bounded_and_hides_no_other_message() -> None:
