@@ -109,7 +109,7 @@ def simulated_commands() -> Iterator[None]:
 
     with (
         patch.object(lobby, "run_until_ended", keep_main),
-        patch.object(run_options, "start_stderr_log", lambda **_options: None),
+        patch.object(run_options, "start_stderr_log", lambda _level, **_options: None),
         patch.object(click, "echo", keep_output),
         patch.object(Node, "__init__", observe_node),
         patch.object(Servers, "__init__", keep_app),
