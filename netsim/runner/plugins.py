@@ -36,12 +36,12 @@ from netsim.scenario.plugin_file import PluginError, PluginFile
 from netsim.scenario.schema import Scenario, ScenarioError
 from netsim.scenario.targets import EVENTS
 from netsim.scenario.toml_errors import format_error
-from netsim.tiers.outcome import INTERRUPTIONS
+from netsim.tiers.outcome import is_interruption
 from netsim.tiers.registry import Registry
 from node.replica.mempool import AnyOperation
 
 _WORD_START = re.compile(r"(?<=[a-z0-9])(?=[A-Z])|(?<=[A-Z])(?=[A-Z][a-z])")
-_FAILURES = (Exception, NondeterminismError, SystemExit)
+_CAUGHT = (Exception, KeyboardInterrupt, NondeterminismError, SystemExit)
 
 
 def attach_plugins(
@@ -136,9 +136,10 @@ def _load(plugin: PluginFile, registry: Registry, patcher: Patcher) -> None:
         is_used = hasattr(module, "patch") and module.patch.__module__ == module.__name__
         if is_used:
             module.patch(patcher)
-    except INTERRUPTIONS as error:
-        raise KeyboardInterrupt(f"interrupted while loading {_locate(error, plugin)}") from error
-    except _FAILURES as error:
+    except _CAUGHT as error:
+        if is_interruption(error):
+            place = _locate(error, plugin)
+            raise KeyboardInterrupt(f"interrupted while loading {place}") from error
         raise PluginError(f"cannot load the plug-in {_describe(error, plugin)}") from error
     for name, value in vars(module).items():
         is_own_class = isinstance(value, type) and value.__module__ == module.__name__
@@ -242,10 +243,10 @@ def _guard(
         on_call(hook)
         try:
             return _check_result(hook, method(self, *arguments), arguments)
-        except INTERRUPTIONS as error:
-            registry.on_interrupt(error)
-            raise KeyboardInterrupt from error
-        except _FAILURES as error:
+        except _CAUGHT as error:
+            if is_interruption(error):
+                registry.on_interrupt(error)
+                raise KeyboardInterrupt from error
             if isinstance(error, DecodeError) and hook == "on_receive":
                 raise  # The adversary skips frames that it cannot decode.
             if isinstance(error, AssertionError) and rule is not None:

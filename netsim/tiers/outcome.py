@@ -21,6 +21,14 @@ INTERRUPTIONS = (KeyboardInterrupt, BdbQuit)
 """The exceptions with which a tester stops a run: by Ctrl-C, or by quitting the debugger."""
 
 
+def is_interruption(error: BaseException) -> bool:
+    """Return True if the tester has stopped the run. Since Python 3.14, pdb quits by `sys.exit`."""
+    if isinstance(error, SystemExit):
+        frames = traceback.walk_tb(error.__traceback__)
+        return any(frame.f_globals.get("__name__") == "pdb" for frame, _ in frames)
+    return isinstance(error, INTERRUPTIONS)
+
+
 class Violation(msgspec.Struct, frozen=True):
     """A failed check.
 

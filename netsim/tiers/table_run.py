@@ -15,6 +15,7 @@ from netsim.tiers.outcome import (
     TablesInterrupt,
     Violation,
     describe_interruption,
+    is_interruption,
     violation_of,
 )
 from netsim.tiers.registry import Registry
@@ -99,7 +100,7 @@ class TableRun(ABC):
         """End the run. Only the first failure counts, because it may cause others."""
         if self.registry.interruption:
             return
-        if stop := BaseExceptionGroup("", [error]).subgroup(INTERRUPTIONS):
+        if stop := BaseExceptionGroup("", [error]).subgroup(is_interruption):
             ignore_repeats()
             self.registry.interruption = describe_interruption(stop, self._index, self.now_ms())
         elif self.violation is None:
