@@ -2,6 +2,7 @@
 
 import asyncio
 import struct
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 from zeroconf.asyncio import AsyncZeroconf
@@ -25,7 +26,8 @@ def records_cached_after(*datagrams: bytes) -> int:
                 client.zeroconf.engine.protocols[0].datagram_received(data, ("127.0.0.1", PORT))
             return sum(map(len, client.zeroconf.cache.cache.values()))
 
-    return asyncio.run(main())
+    with ThreadPoolExecutor(1) as thread:  # Playwright may have an event loop in this thread.
+        return thread.submit(asyncio.run, main()).result()
 
 
 def test_datagram_without_a_header_or_with_too_many_records_is_ignored() -> None:
