@@ -14,7 +14,7 @@ from node.control.control import Control
 from node.control.requests import GetInvite
 from node.errors import OperatorError, unwrap_operator_error
 from node.game.params import encode_params
-from node.game.registry import CRAPS, GAMES, validate_offered_params, validate_params
+from node.game.registry import DEFAULT_GAME, validate_offered_params, validate_params
 from node.group.desk import Approves
 from node.group.seating import NewTable
 from node.lifecycle.node import AtTable, Hosting, Node, NodeOptions, Stage, Stopped
@@ -155,7 +155,7 @@ async def _encode_rules(rules: Mapping[str, int | str], seats: int) -> bytes:
     """Return the encoded parameters of a new table. Raises `OperatorError` if they are invalid."""
     if not 1 <= seats <= MEMBERS_MAX:
         raise OperatorError(f"a table starts with 1 to {MEMBERS_MAX} nodes, not {seats}")
-    defaults, _ = parse_params(GAMES[CRAPS].name, ())
+    defaults, _ = parse_params(DEFAULT_GAME, ())
     params = change_params(defaults, [f"{name}={value}" for name, value in rules.items()])
     encoded = encode_params(params)
     if problem := validate_params(params, seats):

@@ -23,7 +23,7 @@ from node.control.control_socket import NoAnswerError, open_control, query_node,
 from node.control.requests import ROUTES, GetInvite, GetStatus
 from node.errors import OperatorError
 from node.game.params import encode_params
-from node.game.registry import NUMBERS, PRESETS
+from node.game.registry import DEFAULT_GAME, NUMBERS, PRESETS
 from node.game.session import COUNTDOWN_MS
 from node.group.seating import NewTable
 from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
@@ -42,7 +42,6 @@ NAMES = (
     "ines", "jonas", "kira", "luis", "mina", "noor", "olga", "pablo",
 )  # fmt: skip
 LISTEN = "127.0.0.1:0"
-GAME = next(iter(NUMBERS))
 DEMO_STRATEGIES = 4
 """The demo's bots cycle through the first `DEMO_STRATEGIES` strategies of the game."""
 CHIPS_PER_ROLL = 10
@@ -149,7 +148,7 @@ class DemoPlan(msgspec.Struct, frozen=True, kw_only=True):
     you: str | None
     rolls: int | None
     rules: tuple[str, ...] = ()
-    game: str = GAME
+    game: str = DEFAULT_GAME
     pace_seconds: float = 0
     table: str = "demo"
     joining: tuple[str, ...] = ()
@@ -166,7 +165,7 @@ def practice_plan(
     root: Path,
     nickname: str,
     nodes: int = DEFAULT_NODES,
-    game: str = GAME,
+    game: str = DEFAULT_GAME,
     rules: Sequence[str] = (),
     *,
     table: str = "",

@@ -13,7 +13,7 @@ import click
 from click.core import ParameterSource
 
 from node.cli.options import WholeNumber, data_option, input_validation
-from node.game.registry import NUMBERS, PRESETS
+from node.game.registry import DEFAULT_GAME, NUMBERS, PRESETS
 from node.settings.defaults import BANK_MIN, BUY_IN, BUY_INS_PER_BANK
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import parse_params
@@ -23,11 +23,8 @@ from node.storage.table_file import load_table, params_of, rules_of
 R = TypeVar("R")
 
 
-_GAMES = tuple(NUMBERS)
-
-
 game_option = click.option(
-    "--game", type=click.Choice(_GAMES), default=_GAMES[0], show_default=True,
+    "--game", type=click.Choice(tuple(NUMBERS)), default=DEFAULT_GAME, show_default=True,
     help="Game to play.",
 )  # fmt: skip
 """Adds the `--game` option to a command."""

@@ -107,6 +107,7 @@ GAMES = index_games(
 )
 NUMBERS: Mapping[str, int] = {game.name: game.number for game in GAMES.values()}
 """The number of each game, by the game's name."""
+DEFAULT_GAME = GAMES[CRAPS].name
 
 
 def game_named(name: str) -> Game:
