@@ -95,7 +95,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
         """The listening TCP sockets, by host and port."""
         self.open: list[VirtualSocket] = []
         self.unplugged: set[int] = set()
-        """The hosts that have left the network for good. Nothing passes to or from them."""
+        """The hosts that have left the network permanently. Nothing passes to or from them."""
         self.on_message: Callable[[int], None] = lambda _sender: None
         """Called just before a segment with data leaves one computer for another."""
         self._heap: list[tuple[int, int, Callable[[], None]]] = []

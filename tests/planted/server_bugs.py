@@ -1,4 +1,4 @@
-"""Planted bugs that show only at unattended servers, or once a computer is lost for good."""
+"""Planted bugs that show only at unattended servers, or once a computer is permanently lost."""
 
 from typing import Any
 

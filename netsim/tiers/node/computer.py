@@ -62,7 +62,7 @@ class Computer:
         waits: When its player has waited for the result of an action or a roll.
         boots: How often the app has started.
         is_running: True from the start of the app until its crash.
-        is_lost: True once it has gone for good.
+        is_lost: True once it has left permanently.
         crash_points: Called wherever a crash can interrupt the app between its writes.
     """
 

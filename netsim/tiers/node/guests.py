@@ -224,12 +224,12 @@ class PhoneGuest:
         self._page.cancel()
 
     def open_page(self) -> None:
-        """Open the page again, unless the guest has left for good."""
+        """Open the page again, unless the guest has left permanently."""
         self._is_open.set(not self.is_lost)
 
     @property
     def is_lost(self) -> bool:
-        """True once the guest has left for good."""
+        """True once the guest has left permanently."""
         return self.host in self._party.lost_guests
 
     @property

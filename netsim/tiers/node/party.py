@@ -75,7 +75,7 @@ class Party:
         cluster_invite: The invite that the host of their cluster has printed first, or "".
         links: The latest invite on each computer's screen, by node number.
         codes_used: The secrets with which each guest has asked for a seat, by nickname.
-        lost_guests: The host numbers of the guests who have left for good.
+        lost_guests: The host numbers of the guests who have left permanently.
         is_playing: False once the players should stop betting, so that the table becomes idle.
         is_healed: True once the faults have ended. The people then only want to play together.
         ending: The tables whose game the players want to end.

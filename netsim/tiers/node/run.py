@@ -427,7 +427,7 @@ class NodeTierRun(TableRun):
             self.network.at(self.network.now_us + duration_us, partial(self.log.stop, span))
 
     async def _lose_computers(self, injection: Injection) -> None:
-        """Take computers away for good, but never the last, and none of an incomplete cluster."""
+        """Remove computers permanently, but never the last, and none of an incomplete cluster."""
         while self.scenario.table.unattended and not self._have_all_been_at_a_table():
             await trio.sleep(POLL_SECONDS)
             if self.party.is_healed:

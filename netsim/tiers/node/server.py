@@ -198,7 +198,7 @@ class Operator(Player):
 
     @override
     async def run(self) -> None:
-        """Carry out `end-game` faults, and continue by hand if the quorum is lost for good."""
+        """Carry out `end-game` faults, and continue by hand if the quorum is permanently lost."""
         while True:
             await trio.sleep(LOOK_SECONDS)
             with suppress(OperatorError):
