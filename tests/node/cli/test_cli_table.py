@@ -140,6 +140,8 @@ def test_two_players_host_join_play_stop_and_resume_with_the_same_commands(
         for data_dir in data_dirs
     )
     assert annas_roll == bens_roll
+    _, errors = run_checked("status", "--data", ben, "--roll", 99, code=2)
+    assert "no settled roll 99; the latest is roll" in errors
 
 
 @pytest.mark.process

@@ -9,7 +9,14 @@ from hypothesis import given, settings, strategies as st
 from msgspec.structs import replace
 
 from node.bots.strategies import shooter_command
-from node.control.commands import Command, ListAddresses, Play, Refused, parse_line
+from node.control.commands import (
+    Command,
+    ListAddresses,
+    Play,
+    Refused,
+    join_request_text,
+    parse_line,
+)
 from node.control.requests import (
     DecideAddress,
     DecideHall,
@@ -490,3 +497,7 @@ def test_player_in_a_dispute_is_told_a_command_that_leaves_the_other_out(has_agr
     assert isinstance(command, NextGame)
     assert (command.shown, command.without) == ("screen", ("anna",))
     assert command.action == ("start" if has_agreed else "continue")
+
+
+def test_request_that_the_player_has_approved_asks_for_nothing() -> None:
+    assert join_request_text(EVA, EVA.stack) == "Eva wants to join: you approved."
