@@ -97,6 +97,8 @@ def check_proof_of_roll(host: Player) -> None:
     assert len(check_bundle(proof, verify).rolls[0].result.bets) > GUESTS_MAX
 
 
+# Bob must get the state within one turn of state sync. Between turns, he would execute the blocks.
+@pytest.mark.fast_network
 async def test_full_hall_plays_restarts_takes_a_late_computer_and_plays_again(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
