@@ -223,7 +223,8 @@ class Series:
         fates = Counter[str]()
         for nth in numbers:
             run = play(self.scenario(nth, first_ms))
-            if run.times_of("fault")[-1] > last_ms:
+            started_ms = run.times_of("fault", from_ms=first_ms)
+            if not started_ms or started_ms[-1] > last_ms:  # The run may have fewer messages.
                 break
             fates[run.fate] += 1
         return fates
