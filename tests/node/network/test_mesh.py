@@ -275,6 +275,7 @@ async def test_invalid_connection_is_closed_and_counted_without_affecting_other_
     async with running_meshes(2) as (peers, _):
         peer = peers[0]
         await peer.until_up(1)
+        await peers[1].until_up(0)
         fault = {
             "non-member": LinkFault.NOT_ON_ROSTER,
             "wrong table": LinkFault.CLOSED,  # The dialer detects the mismatch first and closes.
