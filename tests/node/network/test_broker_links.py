@@ -1,5 +1,6 @@
 """Which path a mesh uses when it also has a broker, and joining through one (PROTOCOL 14.6)."""
 
+import math
 import random
 from collections.abc import Sequence
 from pathlib import Path
@@ -28,6 +29,7 @@ from tests.node.network.meshes import (
     block_direct_paths,
     channel_of,
     running_meshes,
+    set_delays,
     skip_punching,
 )
 from tests.node.tables import HOST
@@ -91,6 +93,8 @@ async def test_brokered_link_is_not_replaced_by_one_that_runs_over_it(
 ) -> None:
     """Member 1 has no broker, so it reaches the remote member over the host's brokered link."""
     monkeypatch.setattr(path_choice, "SETTLE_SECONDS", 2.0)
+    # On a slow machine both ends would dial, and one brokered link would replace the other.
+    set_delays(monkeypatch, "BROKERED", second_dial=math.inf)
     async with running_meshes(3, start=[]) as (peers, nursery):
         use_brokers([peers[host], peers[remote]], relay_only=[remote])
         for peer in peers:
