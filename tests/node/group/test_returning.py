@@ -1,7 +1,8 @@
 """A computer returns to a game that others have continued, on loopback (PROTOCOL 15.5)."""
 
 import shutil
-from contextlib import suppress
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager, suppress
 from functools import partial
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from node.control.requests import NextGame, RemovePlayer, StartGame
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, Sit
 from node.game.params import JoinRule, encode_params
+from node.game.receipts import Receipt
 from node.game.state import GameState
 from node.group.auto_start import tap_digest
 from node.group.presence import Presence, Terms
@@ -22,8 +24,10 @@ from node.group.signatures import VoidSignature
 from node.group.unattended import Unattended
 from node.lifecycle.node import AtTable, Hosting, NodeOptions
 from node.network import backoff
+from node.replica.execution import _Transition
 from node.replica.genesis import chain_id_of
 from node.replica.membership import EndGame, SetLocked, SetVote
+from node.replica.mempool import AnyOperation
 from node.results.report import ID_CHARS
 from node.results.stored_games import delete_files, find_group
 from node.results.summary import Match, Status
@@ -104,19 +108,31 @@ def counted_tables(player: Player) -> list[str]:
     return [tables[-1].summary.chain_id.hex() for tables in games]
 
 
+@contextmanager
+def side_effect(trigger: AnyOperation, change: Callable[[GameState], None]) -> Iterator[None]:
+    """Let `trigger` also change the game. A block that some node has executed keeps its result."""
+    apply_member = _Transition._apply_member
+
+    def apply(transition: _Transition, player: int, operation: AnyOperation) -> Receipt:
+        if operation == trigger:
+            change(transition.game)
+        return apply_member(transition, player, operation)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(_Transition, "_apply_member", apply)
+        yield
+
+
 async def rob_carla(*thieves: Player) -> None:
     """Let the running validators certify blocks that take one chip more than Carla has bet."""
     names = [member.nickname for member in table_of(thieves[0]).runtime.table.first_members()]
-    end_block = GameState.end_block
 
-    def steal(game: GameState) -> tuple[int, ...]:
+    def steal(game: GameState) -> None:
         victim = game._writable_account(names.index("Carla"))
         game._writable_account(names.index("Anna")).chips += victim.chips - 989
         victim.chips = 989
-        return end_block(game)
 
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(GameState, "end_block", steal)
+    with side_effect(SetVote(1), steal):
         for thief in thieves:
             await thief.control.submit((SetVote(1),))
 
@@ -229,14 +245,11 @@ async def test_result_of_a_finished_game_counts_with_the_click(
 
 async def finish_match(*players: Player) -> str:
     """Let the running validators skip to the end of the last hand. Return the table's id."""
-    end_block = GameState.end_block
 
-    def skip(game: GameState) -> tuple[int, ...]:
+    def skip(game: GameState) -> None:
         game.clock = replace(game.clock, hands=game.params.hands)
-        return end_block(game)
 
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(GameState, "end_block", skip)
+    with side_effect(EndGame(), skip):
         for player in players:
             with suppress(OperatorError):  # The votes before it may have ended the game.
                 await player.control.submit((EndGame(),))
