@@ -8,7 +8,9 @@ import copy
 
 import pytest
 
-from consensus.crypto.signing import Domain, sign_envelope
+from consensus.crypto.signing import Domain, parse_envelope, sign_envelope
+from consensus.encoding import decode_as
+from consensus.evidence import Evidence
 from consensus.protocol.effects import (
     BlockLogged,
     EpochKeysLogged,
@@ -18,7 +20,14 @@ from consensus.protocol.effects import (
     SharesLogged,
     VoteLogged,
 )
-from consensus.protocol.messages import NO_DIGEST, FrameType, VoteKind, frame, vote_payload
+from consensus.protocol.messages import (
+    NO_DIGEST,
+    FrameType,
+    VoteKind,
+    frame,
+    parse_vote,
+    vote_payload,
+)
 from consensus.simplex.double_sign_guard import ABSTAIN_VIEWS, NO_SIGNING_FLOOR, SigningFloor
 from netsim.cluster.adversary import AdversaryContext
 from netsim.model.host import Disk
@@ -363,12 +372,16 @@ def test_node_restored_without_epoch_keys_becomes_follower_and_does_not_vote() -
 
 
 @pytest.mark.slow
-def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(seed: int) -> None:
+@pytest.mark.parametrize("is_starting", [False, True])
+def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(
+    seed: int, is_starting: bool
+) -> None:
     """Both devices receive every message. The cluster must make progress and never fork.
 
     The invariant checker covers the honest nodes. The coordinator asserts that the votes of one
     device never conflict. Votes of different devices may conflict until one device receives a vote
-    that it did not cast.
+    that it did not cast. In the first two views after its start, a device cannot tell such a vote
+    from one that it has lost, so it only abstains for a while.
     """
     twin_index = seed % 4
     pairs: list[TwinPair] = []
@@ -381,6 +394,10 @@ def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(
 
     table = CounterCluster(4, seed, adversaries={twin_index: make_twins})
     network = table.network
+    guards = [node.coordinator.sign_guard for node in pairs[0].nodes]
+    for step in range(0 if is_starting else 3):  # With the same inputs, the devices vote alike.
+        table.increment(b"first %d" % step)
+        table.settle()
     for step in range(40):
         table.increment(bytes((step,)))
         network.perform(
@@ -389,13 +406,13 @@ def test_two_devices_with_one_key_never_equivocate_without_one_disabling_voting(
         network.run(network.now_ms + 200)
     table.settle()
     assert all(total >= 40 for total in table.totals())
-    disabled_reasons = [
-        node.coordinator.sign_guard.disabled_reason
-        for node in pairs[0].nodes
-        if node.coordinator.sign_guard.disabled_reason
-    ]
     proofs = [proof for index in table.honest for proof in table.nodes[index].coordinator.evidence]
-    assert disabled_reasons or not proofs, "the devices equivocated, but neither stopped voting"
+    if proofs and not any(guard.disabled_reason for guard in guards):
+        votes = [parse_envelope(decode_as(proof, Evidence).first).payload for proof in proofs]
+        last_view = max(parse_vote(vote).view for vote in votes)
+        assert is_starting, "the devices equivocated, but neither stopped voting"
+        assert last_view <= 2
+        assert all((guard.floor or 0) > last_view + ABSTAIN_VIEWS for guard in guards)
 
 
 @pytest.mark.slow
