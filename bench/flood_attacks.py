@@ -22,7 +22,7 @@ import trio
 from consensus.encoding import digest
 from node.game.craps.bets import ALL_KEYS, CrapsBet
 from node.game.operations import Leave, Operation, PlaceBet, Ready, Rebuy, Sit, TakeDown
-from node.group.credentials import pass_digest
+from node.group.admission.credentials import pass_digest
 from node.replica.genesis import Join
 from node.replica.guest_budget import GUEST_ACTION_OPERATIONS_MAX, GUEST_ACTIONS_AHEAD_MAX
 from node.replica.mempool import sign_action

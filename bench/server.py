@@ -30,7 +30,7 @@ from tests.harness.unattended import (
 GROWTH_MAX = {"seat_seconds": 1.3, "memory_mib": 1.05, "open_files": 1.1, "disk_mib": 1.3}
 """How many times as much the last quarter may take as the second."""
 MATCH_SECONDS_MAX = 120
-WAITS = NO_COUNTDOWN | {"table_place.ALONE_SECONDS": 0}
+WAITS = NO_COUNTDOWN | {"situation.ALONE_MS": 0}
 """A sole computer stays at a table for 7 s, which is longer than these matches, and would hide the
 time that it needs to start the next.
 """

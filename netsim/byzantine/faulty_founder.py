@@ -19,12 +19,20 @@ from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType, Header, block_hash
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.scenario.cheats import FounderCheat
-from node.group.downloads import chunk_for
-from node.group.lobby import Lobby, Situation
-from node.group.peers import Peer
+from node.game.params import decode_params
+from node.group import presence_sender
+from node.group.driver import Driver
+from node.group.next_table.commands import Command, Resume
+from node.group.next_table.downloads import chunk_for
+from node.group.next_table.effects import Effect, LogTransition
+from node.group.next_table.facts import PeerLink, TableFacts
+from node.group.next_table.machine import Change, NextTable
+from node.group.next_table.situation import Situation
+from node.group.next_table.states import Moved, Reason, Stopped
+from node.group.open_group import OpenGroup
 from node.group.presence import Presence
+from node.group.roster import Entry
 from node.group.stored_tables import store_new_table
-from node.group.table_place import TablePlace
 from node.proofs.checkpoint import Checkpoint, CheckpointProof, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.effects import ReplicaEffect
@@ -33,6 +41,7 @@ from node.replica.replica import Replica
 from node.replica.state import ChainState, assemble_state, encode_snapshot
 from node.results.result_exchange import ResultExchange
 from node.results.summary import Result
+from node.storage.keystore import Keys
 from node.storage.table_file import Table, is_accepted_by, sign_accept
 
 STOLEN_CHIPS = 500
@@ -72,54 +81,57 @@ class FounderAttack:
         self.frames += len(effects) - len(kept)
         return kept
 
-    def rewrite(self, place: TablePlace, heard: Presence | None, presence: Presence) -> Presence:
+    def rewrite(
+        self, keys: Keys, now: Situation, heard: Presence | None, presence: Presence
+    ) -> Presence:
         """Return what the node tells the peer whose presence is `heard`, if that has arrived."""
         if self.behavior == "forged-move":
-            return self._offer_forged_table(place, heard, presence)
+            return self._offer_forged_table(keys, now.facts.table, heard, presence)
         if heard is None or self.behavior == "late-move":
             return presence
         self._check_signature(heard)
-        if (true := place._move.checkpoint) is None or not (
-            presence.checkpoint and presence.consent
-        ):
+        if (true := now.move.checkpoint) is None or not (presence.checkpoint and presence.consent):
             return presence
         self.frames += 1
-        claimed, (consent,) = self._falsify(place, true), presence.consent
+        claimed, (consent,) = self._falsify(now.facts.table, true), presence.consent
         drafts = tuple(self._redraft(draft, consent.nonce, claimed) for draft in consent.draft)
         return replace(
             presence, checkpoint=claimed.id, consent=(replace(consent, draft=drafts, accept=b""),),
             chunk=chunk_for(heard, claimed.id, encode(claimed.proof)),
         )  # fmt: skip
 
-    def keeps(self, place: TablePlace, table: Table) -> bool:
+    def keeps(self, group: OpenGroup, moved: Moved) -> bool:
         """Return True if the node, as the host, keeps a signed table instead of moving there."""
-        founders = [member.identity for member in table.descriptor.members]
-        is_host = len(founders) > 1 and place.group.identity == min(founders)
-        is_move = is_host and bool(table.descriptor.continues)
-        if self.behavior != "late-move" or self._kept or not is_move:
+        descriptor = moved.table.descriptor
+        founders = [member.identity for member in descriptor.members]
+        is_host = len(founders) > 1 and group.identity == min(founders)
+        is_move = is_host and bool(descriptor.continues)
+        if self.behavior != "late-move" or self._kept or not is_move or moved.click is None:
             return False
-        assert place._move.checkpoint is not None, "the node has drafted the table"
-        self._kept, self._kept_rolls = place._move.checkpoint.complete(table), _rolls_of(place)
-        place.group.set_roster(place._lobby.roster_after(table, place.group.roster))
+        self._kept, self._kept_rolls = moved.table, _rolls_of(group)
+        others = (Entry.of(m) for m in descriptor.members if m.identity != group.identity)
+        roster = group.roster.approve((*moved.click.screen.phones, *others))
+        group.set_roster(roster.forget(decode_params(descriptor.params).barred))
         self.frames += 1
-        self.on_keep(table.descriptor)
+        self.on_keep(descriptor)
         return True
 
-    def complete_late(self, place: TablePlace) -> None:
+    def complete_late(self, driver: Driver) -> None:
         """Move to the kept table once that would undo a roll."""
-        if (table := self._kept) and not place.next_table and _rolls_of(place) > self._kept_rolls:
+        group = driver.group
+        if (table := self._kept) and not driver.next_table and _rolls_of(group) > self._kept_rolls:
             self._kept = None
-            store_new_table(place.group.player.data_dir, table, internet=place._inherited)
-            place._move_to(table)
+            store_new_table(group.player.data_dir, table, internet=group.next_internet)
+            driver._advance(Resume(table))
 
     def _offer_forged_table(
-        self, place: TablePlace, heard: Presence | None, presence: Presence
+        self, keys: Keys, facts: TableFacts, heard: Presence | None, presence: Presence
     ) -> Presence:
-        table = place._runtime.table
+        table = facts.table
         if not (presence.table and table.start and len(table.descriptor.members) == 1):
             return presence
         self.frames += 1
-        forged = self.forged = self.forged or _moved_after_theft(place)
+        forged = self.forged = self.forged or _moved_after_theft(keys, table, facts.me or 0)
         chunk = chunk_for(heard, forged.chain_id, forged.checkpoint) if heard else ()
         return replace(presence, table=(forged.record,), chunk=chunk)
 
@@ -129,14 +141,16 @@ class FounderAttack:
             text = f"absent: {name} returns to a table that has taken chips that were not bet"
             self.fail(InvariantViolationError(text))
 
-    def _falsify(self, place: TablePlace, true: Checkpoint) -> Checkpoint:
-        table, slot = place._runtime.table, place._runtime.replica.player or 0
+    def _falsify(self, facts: TableFacts, true: Checkpoint) -> Checkpoint:
+        table, slot = facts.table, facts.me or 0
         match self.behavior:
             case "stale-checkpoint":
                 return _start_of(table)
             case "forged-checkpoint" if true.proof.header:
-                state, old = with_theft(true.state, slot), decode_as(true.proof.header, Header)
-                header = encode(replace(old, view=old.view + 1, state_root=state.root))
+                old = decode_as(true.proof.header, Header)  # Only its certificate will be wrong.
+                position = replace(true.state.position, view=old.view + 1)
+                state = with_theft(replace(true.state, position=position), slot)
+                header = encode(replace(old, view=position.view, state_root=state.root))
                 proof = replace(true.proof, header=header, snapshot=encode_snapshot(state))
                 forged = replace(true, proof=proof, block=block_hash(header), state=state)
                 return forged.with_settlements(())
@@ -167,8 +181,9 @@ class FounderAttack:
                     self.fail(InvariantViolationError(text))
 
 
-def _rolls_of(place: TablePlace) -> int:
-    return sum(each.rolls for each in place._runtime.replica.final.game.sessions if each)
+def _rolls_of(group: OpenGroup) -> int:
+    assert group.runtime is not None, "the node is at a table"
+    return sum(each.rolls for each in group.runtime.replica.final.game.sessions if each)
 
 
 def _start_of(table: Table) -> Checkpoint:
@@ -176,14 +191,13 @@ def _start_of(table: Table) -> Checkpoint:
     return verify_checkpoint(encode(proof), verify)
 
 
-def _moved_after_theft(place: TablePlace) -> Table:
+def _moved_after_theft(keys: Keys, true: Table, thief: int) -> Table:
     """Return a sole founder's table after a theft and a further move, whose proof is valid."""
-    true, keys = place._runtime.table, place.group.player.keys
 
     def signed(descriptor: Descriptor, start: bytes = b"") -> Table:
         return Table(descriptor, (sign_accept(keys, descriptor),), true.addresses, start)
 
-    start = encode_snapshot(with_theft(_start_of(true).state, place._runtime.replica.player or 0))
+    start = encode_snapshot(with_theft(_start_of(true).state, thief))
     robbed = _start_of(signed(replace(true.descriptor, start=start_hash(start)), start))
     return robbed.complete(signed(robbed.successor(true.descriptor)[0]))
 
@@ -203,42 +217,52 @@ def with_theft(state: ChainState, thief: int) -> ChainState:
 @contextmanager
 def cheating_founders(attack_of: Callable[[bytes], FounderAttack | None]) -> Iterator[None]:
     """Within this context, apply the attack that `attack_of` has for each node's identity key."""
-    presence_for, supplied = TablePlace._presence_for, ResultExchange.supplied
-    move_to, place_step, lobby_step = TablePlace._move_to, TablePlace.step, Lobby.step
-    cheaters: dict[Lobby, tuple[TablePlace, FounderAttack]] = {}
+    step, perform, transition = Driver._step, Driver._perform, NextTable.transition
+    presence_for: Callable[[Situation, PeerLink], Presence] = vars(presence_sender)["presence_for"]
+    supplied = ResultExchange.supplied
+    cheater: tuple[OpenGroup, FounderAttack] | None = None  # Set during its steps at a table.
 
-    def step_place(place: TablePlace) -> None:
-        if (attack := attack_of(place.group.identity)) is not None:
-            cheaters[place._lobby] = place, attack
-            attack.complete_late(place)
-        place_step(place)
-        cheaters.clear()
+    def step_cheater(driver: Driver, command: Command | None) -> None:
+        nonlocal cheater
+        if driver._runtime is not None and (attack := attack_of(driver.group.identity)):
+            cheater = driver.group, attack
+            attack.complete_late(driver)
+        try:
+            step(driver, command)
+        finally:
+            cheater = None
 
-    def step_lobby(lobby: Lobby, situation: Situation, now_ms: int) -> Table | None:
-        table = lobby_step(lobby, situation, now_ms)
-        place, attack = cheaters.get(lobby, (None, None))
-        if table and place and attack and attack.keeps(place, table):
-            lobby.cancel()
-            return None
-        return table
+    def keep_table(machine: NextTable, now: Situation, command: Command | None) -> Change | None:
+        change = transition(machine, now, command)
+        if cheater is not None and change is not None and isinstance(change.state, Moved):
+            group, attack = cheater
+            if attack.keeps(group, change.state):
+                return Change(Stopped(), Reason.CANCELED)
+        return change
 
-    def rewrite(place: TablePlace, peer: Peer, presence: Presence) -> Presence:
-        presence, attack = presence_for(place, peer, presence), attack_of(place.group.identity)
-        return presence if attack is None else attack.rewrite(place, peer.presence, presence)
+    def rewrite(now: Situation, link: PeerLink) -> Presence:
+        presence = presence_for(now, link)
+        if cheater is None or isinstance(now.state, Moved):
+            return presence
+        group, attack = cheater
+        return attack.rewrite(group.player.keys, now, link.presence, presence)
 
-    def check_arrival(place: TablePlace, table: Table) -> None:
-        for attack in filter(None, (attack_of(each.identity) for each in table.descriptor.members)):
-            attack.check_arrival(place.own.member.nickname, table)
-        move_to(place, table)
+    def check_arrival(driver: Driver, effect: Effect) -> None:
+        match effect:
+            case LogTransition(new=Moved(table)) if driver._runtime is not None:
+                attacks = (attack_of(each.identity) for each in table.descriptor.members)
+                for attack in filter(None, attacks):
+                    attack.check_arrival(driver.situation.facts.own.member.nickname, table)
+        perform(driver, effect)
 
     def hide_results(exchange: ResultExchange, peer: bytes) -> list[Result]:
         return [] if attack_of(exchange._identity) else supplied(exchange, peer)
 
     with (
-        patch.object(TablePlace, "_presence_for", rewrite),
-        patch.object(TablePlace, "_move_to", check_arrival),
-        patch.object(TablePlace, "step", step_place),
-        patch.object(Lobby, "step", step_lobby),
+        patch.object(presence_sender, "presence_for", rewrite),
+        patch.object(Driver, "_perform", check_arrival),
+        patch.object(Driver, "_step", step_cheater),
+        patch.object(NextTable, "transition", keep_table),
         patch.object(ResultExchange, "supplied", hide_results),
     ):
         yield

@@ -51,7 +51,7 @@ _SMALL_SCREENS = {
 }
 """The constants that `small_screens` sets, by module."""
 _SHORT_LEASES = {
-    "node.group.desk": {"PHONE_REQUEST_MS": 3_000},
+    "node.group.admission.policy": {"PHONE_REQUEST_MS": 3_000},
     "node.web.http.websocket": {"PING_SECONDS": 1},
 }
 """The constants that `short_leases` sets, by module."""

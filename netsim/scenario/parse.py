@@ -85,7 +85,7 @@ from netsim.scenario.toml_errors import explain_validation_error, format_error
 from node.errors import OperatorError
 from node.game.params import GUESTS_MAX, GameParams, JoinRule
 from node.game.registry import validate_params
-from node.group.unattended import has_end
+from node.group.autopilot.abandonment import has_end
 from node.replica.genesis import MEMBERS_MAX
 from node.storage.toml import parse_toml
 

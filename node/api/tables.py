@@ -15,8 +15,8 @@ from node.control.requests import GetInvite
 from node.errors import OperatorError, unwrap_operator_error
 from node.game.params import encode_params
 from node.game.registry import DEFAULT_GAME, validate_offered_params, validate_params
-from node.group.desk import Approves
-from node.group.seating import NewTable
+from node.group.admission.policy import Approves
+from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import AtTable, Hosting, Node, NodeOptions, Stage, Stopped
 from node.network.invite import parse_invite
 from node.replica.genesis import MEMBERS_MAX

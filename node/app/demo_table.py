@@ -25,7 +25,7 @@ from node.errors import OperatorError
 from node.game.params import encode_params
 from node.game.registry import DEFAULT_GAME, NUMBERS, PRESETS
 from node.game.session import COUNTDOWN_MS
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
 from node.replica.names import name_key, validate_name
 from node.results.inspection import NodeSummary, find_inconsistency, read_node_summary

@@ -29,7 +29,8 @@ from node.errors import (
     printable_line,
     unwrap_operator_error,
 )
-from node.group.seating import NewTable, report_version
+from node.group.roles.joiner import report_version
+from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import AtHome, AtTable, Node
 from node.network.interfaces import ADDRESS_POLL_SECONDS, local_addresses
 from node.network.invite import Invite, OtherRulesError, parse_invite

@@ -5,9 +5,9 @@ from collections.abc import Sequence
 from consensus.encoding import digest
 from node.errors import OperatorError
 from node.game.params import JoinRule, decode_params
+from node.group.autopilot.abandonment import has_end
 from node.group.presence import Terms
-from node.group.seating import NewTable
-from node.group.unattended import has_end
+from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import Node
 from node.network.invite import Invite
 from node.replica.genesis import NONCE_BYTES

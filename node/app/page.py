@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from node.control.api import Route, operation_rate
 from node.errors import NoTableError, printable_line
-from node.group.seating import Joiner
+from node.group.roles.joiner import Joiner
 from node.lifecycle.node import AtTable, Hosting, Joining, Node
 from node.network.adapter import bluetooth_notice
 from node.network.invite import guest_link
@@ -191,7 +191,7 @@ class OwnerPage:
         """
         notice = bluetooth_notice() if (is_on := self._node.uses_bluetooth.value) else ""
         notices, group = self._node.notices, self._node.group
-        has_choice = group and isinstance(group.place, Joiner) and not group.is_hidden
+        has_choice = group and isinstance(group.role, Joiner) and not group.is_hidden
         self._update(
             warnings=notices.warnings, copy_warning=notices.copy_warning, bluetooth=is_on,
             bluetooth_notice=notice,
@@ -206,7 +206,7 @@ class OwnerPage:
             case Joining(None, progress) if progress:
                 self._update(stage="joining", lobby=None, progress=progress)
             case AtTable(table):
-                is_table = table.place.own.member.nickname.endswith(TABLE_MARK)
+                is_table = table.member.own.member.nickname.endswith(TABLE_MARK)
                 self._update(stage="table", lobby=None, progress="", is_table=is_table)
             case _:
                 pass

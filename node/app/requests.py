@@ -11,7 +11,7 @@ from node.app.page import Owner
 from node.control import requests as control
 from node.control.api import ALL_FIELDS, Request, Routes
 from node.errors import ErrorCode, OperatorError, invalid_input, trying_to
-from node.group.seating import HostedLobby
+from node.group.roles.lobby_host import LobbyHost
 from node.network.diagnostics import DiagnosticResult, check_local_network
 from node.network.invite import format_invite, guest_link
 from node.network.public_url import parse_public_url
@@ -168,11 +168,11 @@ class GoHome(Request, frozen=True):
         return caller.app.value
 
 
-def _hosted_lobby(caller: Owner) -> HostedLobby:
+def _hosted_lobby(caller: Owner) -> LobbyHost:
     group = caller.node.group
-    if group is None or not isinstance(group.place, HostedLobby):
+    if group is None or not isinstance(group.role, LobbyHost):
         raise OperatorError(Text("not_hosting"))
-    return group.place
+    return group.role
 
 
 @ROUTES.add("POST /app/use-as-table", body=ALL_FIELDS)
@@ -192,9 +192,9 @@ class LetPhonesStart(Request, frozen=True):
     on: bool
 
     async def handle(self, caller: Owner) -> None:
-        place = await caller.node.place()
-        place.group.let_phones_start(allows=self.on)
-        place.step()
+        driver = await caller.node.driver()
+        driver.group.let_phones_start(allows=self.on)
+        driver.step()
 
 
 class DoctorReply(msgspec.Struct, frozen=True):
@@ -220,13 +220,14 @@ class CheckConnections(Request, frozen=True):
 
     async def handle(self, caller: Owner) -> DoctorReply:
         lobby, findings = _hosted_lobby(caller), []
+        group = lobby.driver.group
         if public := await caller.page.shown.require_guests().check_public_url():
             findings.append(public)
-        if addresses := [*map(parse_address, lobby.invite().addresses)]:
+        if addresses := [*map(parse_address, group.invite().addresses)]:
             guests = caller.feed.guest_address
             host, port = parse_address(guests) if guests else ("", 0)
             findings += await check_local_network(addresses, host, port)
-        if (internet := lobby.internet) is not None:
+        if (internet := group.internet) is not None:
             from node.network.server_checks import check_servers  # Slow to import.
 
             findings += await check_servers(internet.brokers, internet.stun_servers)
@@ -234,7 +235,7 @@ class CheckConnections(Request, frozen=True):
             notice = internet_notice(lobby.internet_offer(), is_host=True)
         except OperatorError as error:
             return DoctorReply(tuple(findings), False, as_sentence(str(error)))
-        return DoctorReply(tuple(findings), lobby.internet is None, notice)
+        return DoctorReply(tuple(findings), group.internet is None, notice)
 
 
 @ROUTES.add("POST /app/internet")
@@ -257,7 +258,7 @@ class SetSite(Request, frozen=True):
     async def handle(self, caller: Owner) -> None:
         with invalid_input():
             InternetOptions(site=self.site).validated()
-        (await caller.node.place()).set_site(self.site)
+        (await caller.node.driver()).set_site(self.site)
 
 
 @ROUTES.add("POST /app/phones", body=ALL_FIELDS)
@@ -267,7 +268,7 @@ class AllowPhones(Request, frozen=True):
     allows: bool
 
     async def handle(self, caller: Owner) -> None:
-        (await caller.node.place()).group.allow_phones(allows=self.allows)
+        (await caller.node.driver()).group.allow_phones(allows=self.allows)
 
 
 @ROUTES.add("POST /app/quit")
@@ -366,7 +367,7 @@ class CheckPublicUrl(Request, frozen=True):
 
     async def handle(self, caller: Owner) -> PublicReply:
         finding = await caller.page.shown.require_guests().check_public_url()
-        invite = (await caller.node.place()).invite()
+        invite = (await caller.node.driver()).group.invite()
         if not (address := caller.feed.guest_address):
             return PublicReply(0, "", finding)
         link = guest_link(address, invite.secret.hex(), format_invite(invite))

@@ -29,7 +29,7 @@ from node.errors import (
     NoTableError,
     OperatorError,
 )
-from node.group.addresses import SEATS_PER_ADDRESS
+from node.group.admission.addresses import SEATS_PER_ADDRESS
 from node.lifecycle.node import AtTable, Node, NodeOptions, Starting, Stopped
 from node.network.invite import format_invite
 from node.network.public_url import NOT_PUBLIC, PublicOptions
@@ -187,9 +187,9 @@ async def run_node(
 
 async def _print_cluster_invite(node: Node) -> None:
     """Print an invite for further nodes. It needs no secret, because the cluster's enrolls them."""
-    place = await node.place()
-    if place.group.cluster is not None:
-        invite = format_invite(replace(place.invite(), secret=b""))
+    group = (await node.driver()).group
+    if group.cluster is not None:
+        invite = format_invite(replace(group.invite(), secret=b""))
         tell(f"Further nodes of the cluster join with this invite: {invite}")
 
 

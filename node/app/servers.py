@@ -86,7 +86,7 @@ class Servers:
         It is needed if another member runs such a server on the same local network. It is also
         needed if the player offers seats to phones, and they cannot join through a relay.
         """
-        group, notices = table.place.group, self._node.notices
+        group, notices = table.group, self._node.notices
         has_remote_link = bool(group.remote_link)
         while True:
             if group.may_open_guest_port and not table.runtime.book.guest_address:

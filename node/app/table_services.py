@@ -81,8 +81,8 @@ def _make_strategy(rules: GameRules, name: str) -> Strategy:
 async def _advertise(table: OpenTable) -> None:
     """Advertise the table on the LAN and over Bluetooth, until cancelled."""
     runtime = table.runtime
-    table.place.reception.open_to_nearby()
-    advertise = partial(table.place.advertisement, runtime.table.descriptor.name)
+    table.driver.requests.open_to_nearby()
+    advertise = partial(table.driver.requests.advertisement, runtime.table.descriptor.name)
     advertisement = runtime.bound_addresses[0], advertise
     async with trio.open_nursery() as nursery:
         nursery.start_soon(advertise_table, *advertisement)

@@ -76,7 +76,7 @@ def _table_problem(table: OpenTable) -> str:
     if diagnosis.cause is Cause.NO_SIGNING_FLOOR and len(membership.validator_slots) == 1:
         return f"{diagnosis.player} with {_CONTINUE}"
     waited_ms = 0 if diagnosis.cause is Cause.PLAYERS else table.waited_ms
-    if max(waited_ms, 1000 * table.place.stalled_seconds) < STALL_MS:
+    if max(waited_ms, 1000 * table.member.stall.stalled_seconds) < STALL_MS:
         return ""
     reason = "voting is suspended" if runtime.is_suspended else diagnosis.player
     shortfall, _ = absent_validators(runtime)

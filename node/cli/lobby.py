@@ -40,11 +40,12 @@ from node.cli.table_options import given_options, table_options
 from node.errors import OperatorError, printable_line
 from node.game.params import decode_params
 from node.game.registry import valid_rules
+from node.group.admission.policy import Approves
+from node.group.autopilot.settings import GAMES_KEPT, Unattended
 from node.group.cluster import CLUSTER_SECRET_FILE, read_secret
-from node.group.desk import Approves
-from node.group.seating import NewTable, report_version
+from node.group.roles.joiner import report_version
+from node.group.roles.lobby_host import NewTable
 from node.group.stored_tables import read_games
-from node.group.unattended import GAMES_KEPT, Unattended
 from node.lifecycle.node import Node, NodeOptions
 from node.network.invite import Invite, OtherRulesError
 from node.replica.genesis import MEMBERS_MAX

@@ -16,8 +16,8 @@ from node.bots.strategies import STRATEGIES, is_strategy_file
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import WholeNumber, input_validation, internet_options, public_options
 from node.game.params import PLAYERS_MAX
-from node.group.addresses import SEATS_PER_ADDRESS
-from node.group.desk import Approves
+from node.group.admission.addresses import SEATS_PER_ADDRESS
+from node.group.admission.policy import Approves
 from node.lifecycle.node import NodeOptions
 from node.network.public_url import PublicOptions
 from node.recording.stderr_log import logging_to_stderr

@@ -13,6 +13,7 @@ from msgspec import Meta
 from node.control.api import ALL_FIELDS, Caller, Request, Routes
 from node.errors import OperatorError
 from node.game.receipts import Receipt
+from node.group.next_table.commands import Cancel, Reconsider
 from node.lifecycle.node import Hosting, Joining
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
@@ -188,7 +189,7 @@ class DecideRequest(Request, frozen=True):
     decision: Literal["approve", "decline"]
 
     async def handle(self, caller: Caller) -> None:
-        (await caller.node.place()).decide(self.id, approves=self.decision == "approve")
+        (await caller.node.driver()).requests.decide(self.id, approves=self.decision == "approve")
 
 
 @ROUTES.add("POST /hall/{decision}")
@@ -202,7 +203,7 @@ class DecideHall(Request, frozen=True):
     decision: Literal["approve", "decline"]
 
     async def handle(self, caller: Caller) -> None:
-        await (await caller.node.place()).decide_hall(approves=self.decision == "approve")
+        await (await caller.node.driver()).requests.decide_hall(approves=self.decision == "approve")
 
 
 @ROUTES.add("POST /addresses", body=ALL_FIELDS)
@@ -220,7 +221,7 @@ class DecideAddress(Request, frozen=True):
     state: AddressState
 
     async def handle(self, caller: Caller) -> None:
-        (await caller.node.place()).decide_address(self.address, self.state)
+        (await caller.node.driver()).requests.decide_address(self.address, self.state)
 
 
 class RemoveReply(msgspec.Struct, frozen=True):
@@ -245,7 +246,7 @@ class RemovePlayer(Request, frozen=True):
     name: Name
 
     async def handle(self, caller: Caller) -> RemoveReply:
-        return RemoveReply(await (await caller.node.at_table()).place.remove(self.name))
+        return RemoveReply(await (await caller.node.at_table()).member.remove(self.name))
 
 
 @ROUTES.add("POST /let-back", body=ALL_FIELDS)
@@ -259,7 +260,7 @@ class LetBack(Request, frozen=True):
     name: Name
 
     async def handle(self, caller: Caller) -> None:
-        (await caller.node.place()).group.let_back(self.name)
+        (await caller.node.driver()).group.let_back(self.name)
 
 
 @ROUTES.add()
@@ -269,7 +270,7 @@ class ServePhones(Request, frozen=True):
     serves: bool
 
     async def handle(self, caller: Caller) -> None:
-        group = (await caller.node.at_table()).place.group
+        group = (await caller.node.at_table()).group
         if self.serves and not (group.serves_phones or group.roster.declines_phones):
             raise OperatorError(Text("not_serving_phones"), hint="or start it with --guests")
         group.serve_phones(serves=self.serves)
@@ -289,7 +290,7 @@ class GetInvite(Request, frozen=True):
     """Get an invite to this node's group. It leads to whichever game the node is in when used."""
 
     async def handle(self, caller: Caller) -> InviteReply:
-        return InviteReply((await caller.node.place()).link)
+        return InviteReply((await caller.node.driver()).group.link)
 
 
 @ROUTES.add("POST /invite/reset")
@@ -300,9 +301,9 @@ class ResetInvite(Request, frozen=True):
     """
 
     async def handle(self, caller: Caller) -> InviteReply:
-        place = await caller.node.place()
-        place.group.reset_links()
-        return InviteReply(place.link)
+        group = (await caller.node.driver()).group
+        group.reset_links()
+        return InviteReply(group.link)
 
 
 @ROUTES.add("POST /app/start", body=ALL_FIELDS)
@@ -323,7 +324,7 @@ class StartGame(Request, frozen=True):
     async def handle(self, caller: Caller) -> None:
         if not isinstance(caller.node.stage.value, Hosting):
             raise OperatorError(Text("only_host_starts"))
-        await (await caller.node.place()).press(self.shown, without=self.without)
+        await (await caller.node.driver()).agree(self.shown, without=self.without)
 
 
 @ROUTES.add("POST /app/ready", body=ALL_FIELDS)
@@ -339,7 +340,7 @@ class AgreeToLobby(Request, frozen=True):
         stage = caller.node.stage.value
         if not isinstance(stage, Joining) or stage.lobby is None:
             raise OperatorError(Text("not_in_lobby"))
-        await (await caller.node.place()).press(self.shown)
+        await (await caller.node.driver()).agree(self.shown)
 
 
 @ROUTES.add("POST /app/cancel")
@@ -347,7 +348,7 @@ class CancelClick(Request, frozen=True):
     """Withdraw the player's agreement to start the game. They stay in the lobby."""
 
     async def handle(self, caller: Caller) -> None:
-        (await caller.node.place()).cancel()
+        (await caller.node.driver()).step(Cancel())
 
 
 class LeaveReply(msgspec.Struct, frozen=True):
@@ -374,16 +375,16 @@ class LeaveTable(Request, frozen=True):
     async def handle(self, caller: Caller) -> LeaveReply:
         table = await caller.node.at_table()
         runtime = table.runtime
-        table.place.cancel()
+        table.driver.step(Cancel())
         handed_over = not runtime.is_suspended and await runtime.departure.leave()
         log.info("the local player has left handed_over=%s", handed_over)
         ended = runtime.replica.final.membership.has_ended
         try:
-            if ended and table.place.group.serves_phones:
+            if ended and table.group.serves_phones:
                 await trio.sleep(GAME_OVER_NOTICE_SECONDS)
         finally:
             runtime.stop()
-            if table.place.next_table is not None:  # It was too late to cancel the move.
+            if table.driver.next_table is not None:  # It was too late to cancel the move.
                 caller.node.go_home()
         return LeaveReply(handed_over=handed_over, ended=ended)
 
@@ -422,18 +423,18 @@ class NextGame(Request, frozen=True):
 
     async def handle(self, caller: Caller) -> NextGameView:
         table = await caller.node.at_table()
-        place, shown, without = table.place, self.shown, self.without
+        member, shown, without = table.member, self.shown, self.without
         match self.action:
             case "continue":
-                await place.continue_game(self.offer, shown, without)
+                await member.continue_game(self.offer, shown, without)
             case "new":
-                await place.new_game(self.rules, shown, without, keeps_stacks=self.keep_stacks)
+                await member.new_game(self.rules, shown, without, keeps_stacks=self.keep_stacks)
             case "start":
-                await place.start(shown, without)
+                await member.start(shown, without)
             case "cancel":
-                place.cancel()
+                table.driver.step(Cancel())
             case "reconsider":
-                place.reconsider()
+                table.driver.step(Reconsider())
         return table.next_game_view()
 
 

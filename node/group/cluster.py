@@ -1,7 +1,7 @@
 """What the unattended servers of one operator share, so that they serve one name (PROTOCOL 15.9).
 
 They share the operator's decisions. Each subject has one, and the later of two counts. The roster
-and the desk's addresses follow from them. This module reads no clock.
+and the phones' addresses follow from them. This module reads no clock.
 """
 
 import hmac

@@ -2,9 +2,7 @@
 
 from collections.abc import Callable, Collection
 
-from node.group.desk import (
-    Desk,
-)
+from node.group.admission.policy import Admission
 from node.group.notices import Notices
 from node.group.peers import Peers
 from node.texts import Text
@@ -15,9 +13,9 @@ COPY_FOUND = Text("copy_found")
 class CopyWarnings:
     """Keeps the warnings about copied keys while the node plays with one group."""
 
-    def __init__(self, peers: Peers, desk: Desk, notices: Notices) -> None:
+    def __init__(self, peers: Peers, admission: Admission, notices: Notices) -> None:
         """The warnings are published to `notices`."""
-        self._peers, self._desk, self._notices = peers, desk, notices
+        self._peers, self._admission, self._notices = peers, admission, notices
         self._reports: dict[bytes, Text] = {}  # By the peer that sees a copy of this node.
         self._copied: dict[bytes, Text] = {}  # By the peer that this node sees twice.
 
@@ -40,7 +38,7 @@ class CopyWarnings:
         invite and is waiting to join, because any stranger could otherwise claim a player's name.
         """
         self._copied = {k: text for k, text in self._copied.items() if k in copied}
-        invited = {r.applicant.identity for r in self._desk.waiting if r.is_invited}
+        invited = {r.applicant.identity for r in self._admission.waiting if r.is_invited}
         for identity, presence in self._peers.presences().items():
             name = known_name(identity) or presence.sender.member.nickname
             is_trusted = known_name(identity) or identity == inviter

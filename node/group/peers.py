@@ -18,6 +18,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.encoding import DecodeError
+from node.group.next_table.facts import PeerLink
 from node.group.presence import PRESENCE_BYTES_MAX, Presence, parse_presence, presence_frame
 from node.network.channel import Channel
 from node.network.frames import ServiceFrame
@@ -94,6 +95,14 @@ class Peer:
         self.outgoing = Watched[Presence | None](None)
         self.scope = trio.CancelScope()
         self.close: Callable[[], None] = self.scope.cancel
+
+    @property
+    def facts(self) -> PeerLink:
+        """The link as it is now."""
+        return PeerLink(
+            identity=self.link.peer, is_member=self.is_member, chain_id=self.link.peer_chain_id,
+            presence=self.presence,
+        )  # fmt: skip
 
     async def send_presences(self, send: Send) -> None:
         """Send this node's status to the peer whenever `outgoing` changes, until cancelled.
@@ -193,6 +202,10 @@ class Peers:
         """Iterate over all links."""
         return iter(list(self._peers.values()))
 
+    def links(self) -> list[PeerLink]:
+        """Return all links as they are now, oldest first."""
+        return [peer.facts for peer in self]
+
     def heard(self) -> dict[bytes, tuple[Peer, Presence]]:
         """Map each peer's identity key to its link and the status message received on that link.
 
@@ -239,6 +252,7 @@ class Peers:
         def start(nursery: trio.Nursery, channel: Channel) -> None:
             peer = Peer(channel.link, is_member=True)
             peer.close = partial(channel.close, "another program has linked with its key")
+            peer.presence = self._presence_of_replaced_link(channel.link)
             self._add(peer)
             nursery.start_soon(self._run_member, peer, channel)
 
@@ -249,6 +263,15 @@ class Peers:
             ),
             on_link=start,
         )
+
+    def _presence_of_replaced_link(self, link: Link) -> Presence | None:
+        """Return what the program on a new table link has last said on its old one, if any.
+
+        The peer would otherwise count as absent until its next presence arrives.
+        """
+        old = (peer for peer in self if peer.is_member and peer.link.peer == link.peer)
+        said = [peer.presence for peer in old if peer.link.peer_static == link.peer_static]
+        return replace(said[-1], serial=0) if said and said[-1] else None
 
     async def _run_member(self, peer: Peer, channel: Channel) -> None:
         try:

@@ -126,7 +126,7 @@ class Consent(Record, frozen=True):
     accept: Annotated[bytes, Meta(max_length=ACCEPT_BYTES_MAX)] = b""
 
 
-class Room(Record, frozen=True):
+class LobbyDescription(Record, frozen=True):
     """The lobby of a new table, as its host shows it to the computers in it.
 
     Attributes:
@@ -272,7 +272,7 @@ class Presence(Record, frozen=True):
         dealers: For a recipient at another table, the names of the validators of `table`.
         is_suspended: 1 if the node has stopped voting, for a move or the removal of a validator.
         removed: The key ids of the devices that the sender's player has removed from the group.
-        room: The lobby that the sender hosts, if any.
+        hosted: The lobby that the sender hosts, if any.
         consent: Its player's agreement to start a new table, if any.
         requests: Join requests. To a member of its table, the sender forwards those that it has
             received. To any other node, it sends only its own.
@@ -301,7 +301,7 @@ class Presence(Record, frozen=True):
     dealers: Annotated[tuple[Text, ...], _PER_FOUNDER] = ()
     is_suspended: Bit = 0
     removed: Annotated[tuple[BarredId, ...], Meta(max_length=REMOVED_MAX)] = ()
-    room: Annotated[tuple[Room, ...], _OPTIONAL] = ()
+    hosted: Annotated[tuple[LobbyDescription, ...], _OPTIONAL] = ()
     consent: Annotated[tuple[Consent, ...], _OPTIONAL] = ()
     requests: Annotated[tuple[SignedRequest, ...], Meta(max_length=FORWARDED_MAX)] = ()
     secret: Annotated[bytes, Meta(max_length=SECRET_BYTES)] = b""
@@ -339,11 +339,11 @@ def parse_presence(frame: bytes, sender: bytes) -> Presence:
         raise DecodeError("the presence is that of another node")
     computers, names = [presence.sender], [*presence.online, *presence.dealers]
     names += (name for answer in presence.answer for name in answer.name)
-    for room in presence.room:
-        computers += room.computers
-        names += (room.terms.name, *room.people, *(phone.name for phone in room.phones))
-        if len(room.stacks) != len(room.computers):
-            raise DecodeError(f"{len(room.stacks)} stacks for {len(room.computers)} computers")
+    for lobby in presence.hosted:
+        computers += lobby.computers
+        names += (lobby.terms.name, *lobby.people, *(phone.name for phone in lobby.phones))
+        if len(lobby.stacks) != len(lobby.computers):
+            raise DecodeError(f"{len(lobby.stacks)} stacks for {len(lobby.computers)} computers")
     problems = (*map(_validate_computer, computers), *(validate_name("name", n) for n in names))
     if problem := next(filter(None, problems), None):
         raise DecodeError(problem)

@@ -19,10 +19,11 @@ from consensus.encoding import Bytes32, Record, encode
 from node.errors import OperatorError
 from node.game.options import Bit
 from node.game.params import PLAYERS_MAX, BarredId
-from node.replica.genesis import SECRET_BYTES, MemberKeys, Text
+from node.replica.genesis import SECRET_BYTES, MemberKeys, Text as Name
 from node.replica.membership import Member
 from node.replica.names import name_key
 from node.storage.files import make_directory, read_record, write_atomic
+from node.texts import Text, Wording
 
 ENTRIES_MAX = PLAYERS_MAX
 """The most approved devices on a roster.
@@ -42,7 +43,7 @@ class Entry(Record, frozen=True):
     """One device of a person: its identity key, its name, and 1 if it is a phone."""
 
     identity: Bytes32
-    name: Text
+    name: Name
     guest: Bit = 0
 
     @classmethod
@@ -172,6 +173,20 @@ class Roster(Record, frozen=True, dict=True, gc=True):
     def let_back(self, name: str) -> Self:
         """Take a person's keys off the removed list. To join, the person still needs approval."""
         return replace(self, removed=tuple(e for e in self.removed if not e.has_name(name)))
+
+
+def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> Wording:
+    """Return a warning if an applicant uses a known person's name with a new key, otherwise "".
+
+    `entry` is the applicant. A person is known if they are in `roster`, as approved or removed, or
+    if their normalized name (`name_key`) is in `names`, which comes from the group's standings.
+    """
+    if roster.knows(entry):
+        return ""
+    if any(removed.has_name(entry.name) for removed in roster.removed):
+        return Text("applicant_removed")
+    is_taken = name_key(entry.name) in names or name_key(entry.name) in roster.names
+    return Text("applicant_new_device") if is_taken else ""
 
 
 def load_roster(path: Path) -> Roster:

@@ -13,18 +13,19 @@ class RulesCheck:
     """Checks proposed rules one at a time, and remembers those that have passed.
 
     Attributes:
+        sound: The encoded game parameters that have passed.
         progress: A status message while unusual house rules are being validated, otherwise "".
     """
 
     def __init__(self, checked: Iterable[bytes], on_progress: Callable[[], None]) -> None:
         """`checked` holds encoded game parameters that need no check."""
         self.progress: Wording = ""
-        self._checked, self._on_progress = set(checked), on_progress
+        self.sound, self._on_progress = set(checked), on_progress
         self._checking = trio.Lock()
 
     def trust(self, params: bytes) -> None:
         """Accept encoded game parameters whose bets are those of parameters that have passed."""
-        self._checked.add(params)
+        self.sound.add(params)
 
     async def require_sound(self, params: bytes) -> None:
         """Raise `OperatorError` if this node must reject the encoded game parameters `params`.
@@ -38,11 +39,11 @@ class RulesCheck:
             self._on_progress()
 
         async with self._checking:
-            if params not in self._checked:
+            if params not in self.sound:
                 if problem := await trio.to_thread.run_sync(
                     validate_offered_params,
                     params,
                     lambda text: trio.from_thread.run_sync(show, text),
                 ):
                     raise OperatorError(f"cannot play with these rules: {problem}")
-                self._checked.add(params)
+                self.sound.add(params)

@@ -1,100 +1,109 @@
-"""This node's request for a seat at a peer's lobby or table."""
+"""This node's request for a seat at a peer's table, and its checks (PROTOCOL 15.5)."""
 
-from collections.abc import Awaitable, Callable, Sequence
+import logging
 
-from node.errors import OperatorError, printable_line
-from node.group.peers import Peers
-from node.group.presence import REFUSAL_CHARS_MAX, Answer, Presence
-from node.network.address_book import AddressEntry
-from node.texts import Text, Wording, as_clause
-from node.watched import Watched
+from msgspec.structs import replace
 
-REFUSAL_CODES = frozenset({
-    "join_declined", "join_declined_needs_link", "join_link_expired", "join_lobby_full",
-    "join_name_in_use", "join_removed", "join_seat_contested", "receipt_closed_table",
-    "receipt_duplicate_member", "receipt_locked", "receipt_removed", "receipt_table_full",
-})  # fmt: skip
-"""The only messages that a peer can select, so that it cannot imitate this node's own."""
+from consensus.crypto.signing import verify
+from node.errors import OperatorError
+from node.game.registry import validate_params
+from node.group.admission.refusals import refusal_text
+from node.group.next_table.commands import TakeSeat
+from node.group.next_table.downloads import Downloads
+from node.group.next_table.facts import PeerLink
+from node.group.open_group import OpenGroup
+from node.group.presence import Presence, SignedRequest
+from node.group.rules_check import RulesCheck
+from node.group.stored_tables import validate_member_list
+from node.proofs.certified_state import FalseStateError
+from node.proofs.checkpoint import Checkpoint, verify_checkpoint
+from node.proofs.replay import RefutedError
+from node.replica.genesis import Join, lobby_id_of
+from node.storage.table_file import Table, params_of, sign_join
+from node.texts import Text
+from transport.link import NO_CHAIN
 
-
-def refusal_answer(reason: Wording) -> Answer:
-    """Return the answer that refuses a computer's join request."""
-    clause = as_clause(reason)[:REFUSAL_CHARS_MAX]
-    if isinstance(reason, str) or reason.code not in REFUSAL_CODES:
-        return Answer(refusal=clause)
-    name, count = reason.values.get("name"), reason.values.get("count", 0)
-    assert isinstance(count, int), "a count selects the plural form"
-    return Answer(refusal=clause, code=reason.code, name=(str(name),) if name else (), count=count)
-
-
-def refusal_text(answer: Answer, host: str) -> Text:
-    """Return the message for a refusal by the peer named `host`."""
-    if answer.code not in REFUSAL_CODES:
-        return Text("join_refused", {"name": host, "detail": printable_line(answer.refusal)})
-    (name,) = answer.name or (host,)
-    return Text(answer.code, {"host": host, "name": name, "count": answer.count})
+log = logging.getLogger(__name__)
 
 
 class SeatRequest:
-    """Knows which peer this node asks for a seat, and waits for that peer's answer."""
+    """Writes the request to the peer that `Situation.inviter` names, and checks its answer.
 
-    def __init__(
-        self,
-        peers: Peers,
-        stepped: Watched[int],
-        wake: Callable[[], None],
-        take_seat: Callable[[Presence, Sequence[AddressEntry]], Awaitable[None]],
-        has_seat: Callable[[], bool],
-    ) -> None:
-        """`take_seat` is called with the status of a peer that admits this node to its table."""
-        self._peers, self._stepped, self._wake = peers, stepped, wake
-        self._take_seat, self._has_seat = take_seat, has_seat
-        self._asking: tuple[bytes, bytes] | None = None
+    Attributes:
+        secret: The secret of that peer's invite, or empty.
+    """
 
-    @property
-    def inviter(self) -> bytes:
-        """The identity key of the peer that is being asked, or empty."""
-        return self._asking[0] if self._asking else b""
+    def __init__(self, group: OpenGroup, rules_check: RulesCheck) -> None:
+        """Start without a secret."""
+        self.secret = b""
+        self._group, self._rules_check = group, rules_check
+        self._downloads = Downloads()
 
-    @property
-    def secret(self) -> bytes:
-        """The secret of that peer's invite, or empty."""
-        return self._asking[1] if self._asking else b""
+    def add_to(self, presence: Presence, link: PeerLink) -> Presence:
+        """Return this node's presence for the inviter on `link`, with the signed request."""
+        signed_for = lobby_id_of(self._group.id) if link.chain_id == NO_CHAIN else link.chain_id
+        envelope = sign_join(self._group.player.keys, signed_for, Join(presence.sender.member))
+        return replace(
+            presence, requests=(SignedRequest(envelope),), secret=self.secret,
+            fetch=self._downloads.request(link.identity),
+        )  # fmt: skip
 
-    def begin(self, inviter: bytes, secret: bytes = b"") -> None:
-        """Ask `inviter` from the next step on, unless a request is already in progress."""
-        self._asking = self._asking or (inviter, secret)
+    def admission_by(self, inviter: bytes) -> Presence | None:
+        """Return the presence of `inviter` if it says that its table has admitted this node.
 
-    def withdraw(self) -> None:
-        """Stop asking."""
-        self._asking = None
+        Raises `OperatorError` if it refuses.
+        """
+        presence = self._group.peers.presences().get(inviter)
+        if presence is None or not presence.answer:
+            return None
+        (answer,) = presence.answer
+        if answer.refusal:
+            raise OperatorError(refusal_text(answer, presence.sender.member.nickname))
+        return presence if answer.members and presence.table else None
 
-    async def wait_for_inviter(self) -> bytes:
-        """Return `inviter` once there is one, or empty once this node has its next table."""
-        while not (self._has_seat() or self.inviter):
-            await self._stepped.changed.wait()
-        return b"" if self._has_seat() else self.inviter
+    async def check(self, admission: Presence) -> tuple[TakeSeat, Checkpoint | None] | None:
+        """Check a result of `admission_by`, and return the command to move to its table.
 
-    async def wait_for_seat(self) -> None:
-        """Wait until this node has its next table, or the request is withdrawn.
+        A table that continues a game comes with the checkpoint from which it starts. The result is
+        None while that is being downloaded, so call this again after the next step.
 
         Raises:
-            OperatorError: The peer refuses, or sends an invalid table.
+            OperatorError: The table, its rules, its start or its list of members is invalid.
         """
-        asking = self._asking
-        assert asking is not None, "the caller has chosen the peer"
-        try:
-            self._wake()
-            while not self._has_seat() and self._asking is asking:
-                changed, presence = self._stepped.changed, self._peers.presences().get(asking[0])
-                if presence is not None and presence.answer:
-                    (answer,), name = presence.answer, presence.sender.member.nickname
-                    if answer.refusal:
-                        raise OperatorError(refusal_text(answer, name))
-                    if answer.members:
-                        await self._take_seat(presence, answer.members)
-                await changed.wait()
-        finally:
-            if self._asking is asking:
-                self._asking = None
-            self._wake()
+        (signed,), (answer,) = admission.table, admission.answer
+        table = Table(signed.descriptor, signed.accepts, signed.addresses)
+        if problem := table.validate():
+            raise OperatorError(f"the other computer sent an invalid table: {problem}")
+        if table.descriptor.group != self._group.id:
+            raise OperatorError("the other computer sent a table of another group")
+        await self._rules_check.require_sound(table.descriptor.params)
+        if problem := validate_params(params_of(table), len(table.descriptor.members)):
+            raise OperatorError(f"cannot play with these rules: {problem}")
+        checkpoint = None
+        if table.descriptor.continues:
+            if (data := self._download_start(table, admission)) is None:
+                return None
+            table, checkpoint = _with_start(table, data)
+        validate_member_list(table, answer.members, self._group.identity)
+        return TakeSeat(admission.sender.identity, table, answer.members), checkpoint
+
+    def _download_start(self, table: Table, admission: Presence) -> bytes | None:
+        """Return the checkpoint from which `table` starts, or None until it has arrived."""
+        asked = self._downloads.request(admission.sender.identity)
+        if (data := self._downloads.fetch(admission, table.chain_id)) is not None:
+            self._downloads.clear()
+        elif asked != self._downloads.request(admission.sender.identity):
+            self._group.wake()
+        return data
+
+
+def _with_start(table: Table, data: bytes) -> tuple[Table, Checkpoint]:
+    """Return `table` with its start, and the checkpoint in `data`, which must prove that start."""
+    try:
+        checkpoint = verify_checkpoint(data, verify)
+        return checkpoint.complete(table), checkpoint
+    except FalseStateError as error:
+        log.warning("refusing a table table=%s reason=%s", table.chain_id.hex(), error)
+        raise OperatorError(Text("record_false")) from None
+    except RefutedError as error:
+        raise OperatorError(f"the other computer sent an invalid table: {error}") from None

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from consensus.encoding import encode
 from node import system
 from node.errors import OperatorError, trying_to
-from node.group.signatures import Signatures, VoidSignature
+from node.group.next_table.signatures import Signatures, VoidSignature
 from node.group.stored_tables import may_have_run
 from node.storage.config import CHAIN_ID_HEX, DataDir
 from node.storage.files import is_present, read_if_present, read_record, write_atomic, write_file

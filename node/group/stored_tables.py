@@ -33,6 +33,7 @@ from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE, Store
 from node.storage.table_file import Table, load_table, save_table
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
+from node.texts import Text
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +72,17 @@ def store_new_table(
     if internet is not None:
         write_internet(table_dir.internet, internet)
     data_dir.make_current(table.chain_id)
+
+
+def make_current(data_dir: DataDir, table: Table) -> None:
+    """Record a stored table as the data directory's current table.
+
+    Raises `OperatorError` if the table has been deleted meanwhile.
+    """
+    if not data_dir.table_dir(table.chain_id).table.exists():
+        raise OperatorError(Text("table_deleted", {"table": repr(table.descriptor.name)}))
+    if data_dir.current() != data_dir.table_dir(table.chain_id):
+        data_dir.make_current(table.chain_id)
 
 
 def has_run(data_dir: DataDir, chain_id: bytes) -> bool:
@@ -154,6 +166,24 @@ def own_shares(data_dir: DataDir, keys: Keys, chain_id: bytes) -> Recovered:
         return NOTHING_RECOVERED
 
 
+def validate_member_list(table: Table, members: Sequence[AddressEntry], identity: bytes) -> None:
+    """Check the list of a table's members that a peer has sent to the node with this identity key.
+
+    Raises:
+        OperatorError: The list is invalid (PROTOCOL 15.5).
+    """
+    listed = [(entry.identity, entry.nickname) for entry in members]
+    founders = [(entry.identity, entry.nickname) for entry in genesis_entries(table)]
+    problems = (validate_address_entry(table.chain_id, entry) for entry in members)
+    if problem := next(filter(None, problems), None):
+        raise OperatorError(f"the other computer sent an invalid member list: {problem}")
+    names = dict(listed)
+    if identity not in names or listed[: len(founders)] != founders or len(names) < len(listed):
+        raise OperatorError(
+            "the other computer sent a member list that omits you or a founder, or repeats someone"
+        )
+
+
 def store_admitted(
     data_dir: DataDir,
     table: Table,
@@ -164,25 +194,16 @@ def store_admitted(
 ) -> None:
     """Store a running table that has admitted this node, and the list of its members' addresses.
 
-    `members` comes from a peer, and is validated and stored first.
+    `members` must have passed `validate_member_list`, and is stored first.
 
     This node's key may have voted at the table before if the player is one of its founders, has
     announced an address at it, or has used any table in this data directory. In these cases, the
     table is stored with `may_have_voted` set (see `store_new_table`).
 
     Raises:
-        OperatorError: The list is invalid, or a file cannot be written.
+        OperatorError: A file cannot be written.
     """
-    listed = [(entry.identity, entry.nickname) for entry in members]
-    founders = [(entry.identity, entry.nickname) for entry in genesis_entries(table)]
-    entry = next((entry for entry in members if entry.identity == own.identity), None)
-    problems = (validate_address_entry(table.chain_id, entry) for entry in members)
-    if problem := next(filter(None, problems), None):
-        raise OperatorError(f"the other computer sent an invalid member list: {problem}")
-    if entry is None or listed[: len(founders)] != founders or len(dict(listed)) < len(listed):
-        raise OperatorError(
-            "the other computer sent a member list that omits you or a founder, or repeats someone"
-        )
+    entry = next(entry for entry in members if entry.identity == own.identity)
     # This node will listen on the port of its own address, and cannot start without one.
     own_entry = AddressEntry(own.identity, entry.nickname, own.addresses)
     entries = [own_entry if other is entry else other for other in members]

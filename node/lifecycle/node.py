@@ -32,21 +32,18 @@ from node.errors import (
     trying_to,
     unwrap_operator_error,
 )
-from node.group.addresses import SEATS_PER_ADDRESS
-from node.group.desk import Approves
+from node.group.admission.addresses import SEATS_PER_ADDRESS
+from node.group.admission.policy import Approves
+from node.group.autopilot.settings import Unattended
+from node.group.driver import Driver
 from node.group.notices import Notices
-from node.group.open_group import LocalPlayer, OpenGroup, Place
+from node.group.open_group import LocalPlayer, OpenGroup
+from node.group.roles.first_table import lobby_status
+from node.group.roles.joiner import Joiner, join_table
+from node.group.roles.lobby_host import LobbyHost, NewTable, host_table
 from node.group.roster import clear_roster
-from node.group.seating import (
-    NewTable,
-    host_table,
-    join_table,
-    lobby_status,
-    make_current,
-)
-from node.group.stored_tables import recover_results
-from node.group.unattended import Unattended
-from node.lifecycle.open_table import MakeRuntime, OpenTable, open_table
+from node.group.stored_tables import make_current, recover_results
+from node.lifecycle.open_table import MakeRuntime, OpenTable, node_log, open_table
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
 from node.network.public_url import NOT_PUBLIC, PublicOptions
@@ -236,7 +233,8 @@ class Node:
             self._enter(Joining() if lobby is None else Hosting(lobby))
 
         async def find_table(group: OpenGroup) -> Table:
-            table = await host_table(group, plan, show)
+            with node_log(group.player):
+                table = await host_table(group, plan, show)
             self.results.mark_hosted(group.id)
             return table
 
@@ -246,11 +244,10 @@ class Node:
         """Follow an invite to the current game of its group, and play there."""
 
         async def find_table(group: OpenGroup) -> Table:
-            return await join_table(
-                group,
-                invite,
-                lambda lobby, text: self._enter(Joining(lobby, text)),
-            )
+            with node_log(group.player):
+                return await join_table(
+                    group, invite, lambda lobby, text: self._enter(Joining(lobby, text))
+                )
 
         self._begin(config, invite.group, find_table, Joining())
 
@@ -401,7 +398,7 @@ class Node:
             if unattended is not None:
                 await _free_last_table(opened)
             await opened.runtime.ended.wait()
-        return opened.place.next_table, opened.is_seated
+        return opened.driver.next_table, opened.is_seated
 
     # What the node owns.
 
@@ -502,16 +499,17 @@ class Node:
         """The group whose lobby or table this node is at or is joining, or None."""
         return None if self._activity.value is None else self._activity.value.group
 
-    async def place(self) -> Place:
-        """Return the lobby or table that the node is at, or else raise `NoTableError`."""
-        return self.current_place or (await self.at_table()).place
+    async def driver(self) -> Driver:
+        """Return the driver of the node's lobby or table, or else raise `NoTableError`."""
+        return self.current_driver or (await self.at_table()).driver
 
     @property
-    def current_place(self) -> Place | None:
-        """The lobby or table that the node is at in this moment, or None."""
+    def current_driver(self) -> Driver | None:
+        """The driver of the lobby or table that the node is at in this moment, or None."""
         if isinstance(self.stage.value, Hosting | Joining):
-            return self.group.place if self.group else None
-        return self.table.place if self.table else None
+            role = self.group.role if self.group else None
+            return role.driver if isinstance(role, LobbyHost | Joiner) else None
+        return self.table.driver if self.table else None
 
     @property
     def table(self) -> OpenTable | None:

@@ -41,7 +41,9 @@ TORN_BYTES_MAX = 64 << 10
 """How far back the start of an unfinished line is sought. A long traceback is shorter."""
 REPEAT_SECONDS = 60
 """Repeats of a log message within this time are collapsed into one line that gives their count."""
-STATE_CHANGE_PREFIXES = ("link up", "link down", "stall", "clock jumped", "phones changed")
+STATE_CHANGE_PREFIXES = (
+    "link up", "link down", "stall", "clock jumped", "phones changed", "next table",
+)  # fmt: skip
 """Prefixes of messages that report a change of state."""
 STATE_CHANGES_MAX = 5
 """The number of similar state changes that are logged before further ones are only counted.

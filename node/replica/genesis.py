@@ -1,7 +1,7 @@
 """The descriptor that creates a table, and the request to join one (PROTOCOL 15).
 
 The chain id is the hash of the descriptor, so a signature that covers the chain id also covers
-every table parameter. This module only defines and validates the data. `node/group/lobby.py`
+every table parameter. This module only defines and validates the data. `node/group/next_table`
 exchanges it between players.
 """
 

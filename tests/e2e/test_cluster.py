@@ -134,7 +134,7 @@ def _without_tls(monkeypatch: pytest.MonkeyPatch) -> None:
 
 @pytest.fixture
 async def cluster(computers: Computers, monkeypatch: pytest.MonkeyPatch) -> Cluster:
-    monkeypatch.setattr("node.group.auto_start.COUNTDOWN_MS", 1_000)
+    monkeypatch.setattr("node.group.autopilot.phone_start.COUNTDOWN_MS", 1_000)
     nodes = Cluster(computers)
     assert len({await nodes.start(name) for name in ALL}) == 1
     await nodes.wait_for_votes(*ALL)
@@ -217,7 +217,7 @@ async def test_pause_by_a_validator_that_is_not_enrolled_does_not_keep_an_empty_
     await cluster.start("D", secret="x")
     await computers.call("D", Submit((SetPaused(1),)))
     await cluster.view("B", lambda view: view.paused)
-    monkeypatch.setattr("node.group.unattended.EMPTY_MS", 2_000)
+    monkeypatch.setattr("node.group.autopilot.abandonment.EMPTY_MS", 2_000)
     await cluster.view("B", lambda view: view.ended)
 
 

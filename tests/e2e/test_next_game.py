@@ -11,7 +11,7 @@ import trio
 
 from node.control.requests import GetDiagnosis, GetStandings
 from node.game.registry import CHECKING_EDGES
-from node.group.table_place import GAME_IS_LIVE
+from node.group.roles.table_member import GAME_IS_LIVE
 from node.network.interfaces import local_addresses
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir

@@ -26,7 +26,7 @@ from node.game.operations import (
     TakeDown,
     Working,
 )
-from node.group.desk import Approves
+from node.group.admission.policy import Approves
 from node.lifecycle.node import NodeOptions
 from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
@@ -121,7 +121,7 @@ async def _guest_server(sandbox: Sandbox) -> AsyncIterator[tuple[GuestServer, tr
         nursery.start_soon(pages.run)
         server = await pages.wait_for_guests()
         pages.feed.guest_address = f"{sandbox.host}:7777"
-        (await node.at_table()).place.group.serve_phones(serves=True)
+        (await node.at_table()).group.serve_phones(serves=True)
         yield server, nursery
         await pages.feed.page_state(STRANGER.identity.public_key)  # The node still responds.
         nursery.cancel_scope.cancel()

@@ -15,18 +15,18 @@ from netsim.cluster.genesis import build_signed_table, member_keys
 from netsim.model.host import WALL_MS_START
 from node.control.control_socket import open_control
 from node.game.params import GameParams, encode_params
-from node.group.lobby import continuing_terms
+from node.group.next_table.terms import continuing_terms
 from node.group.presence import (
     Answer,
     Computer,
     Consent,
+    LobbyDescription,
     Presence,
-    Room,
     SignedRequest,
     Terms,
     presence_frame,
 )
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import AtHome, Hosting, Node, NodeOptions
 from node.network.address_book import AddressEntry, PeerAddrs, genesis_entries
 from node.network.forwarding import Direction, forwarding_frame
@@ -218,8 +218,10 @@ def _feed_lobby(frames: list[bytes], sandbox: Sandbox) -> bool:
 def joiner_presences() -> Iterator[Presence]:
     """Yield what the host of `TABLE` tells a founder, from the first lobby to the signed table."""
     names = tuple(computer.member.nickname for computer in COMPUTERS)
-    room = Room(TERMS, 3, COMPUTERS, TABLE.descriptor.stacks, (*names, "Pia"), (bytes(8),))
-    lobby = Presence(COMPUTERS[0], room=(room,), answer=(Answer(0, 1),))
+    room = LobbyDescription(
+        TERMS, 3, COMPUTERS, TABLE.descriptor.stacks, (*names, "Pia"), (bytes(8),)
+    )
+    lobby = Presence(COMPUTERS[0], hosted=(room,), answer=(Answer(0, 1),))
     yield lobby
     yield replace(lobby, consent=(Consent(TERMS, NONCE, 1, (), (TABLE.descriptor,)),), serial=1)
     yield Presence(COMPUTERS[0], TABLE.chain_id, (TABLE.record,), serial=2)

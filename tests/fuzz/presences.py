@@ -1,4 +1,4 @@
-"""Target: hostile presences for the desk and the lobby protocol, without any I/O (PROTOCOL 15)."""
+"""Target: hostile presences for `Admission` and `NextTable`, without any I/O (PROTOCOL 15)."""
 
 from collections.abc import Iterator, Mapping
 from typing import Literal, NamedTuple
@@ -8,19 +8,16 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
 from node.game.params import decode_params
-from node.group.desk import Desk, Venue
-from node.group.lobby import (
-    GRACE_MS,
-    Lobby,
-    Screen,
-    Situation,
-    continuing_terms,
-    hosting_situation,
-    joining_situation,
-    room_of,
-    validate_terms,
-    with_valid_terms,
-)
+from node.group.admission.policy import Admission, AdmissionFacts
+from node.group.next_table.commands import Agree, Command
+from node.group.next_table.effects import StoreFoundedTable, StoreSignatures
+from node.group.next_table.facts import Facts, HostFacts, JoinerFacts, PeerLink, TableFacts
+from node.group.next_table.lobby_screen import GRACE_MS
+from node.group.next_table.machine import NextTable
+from node.group.next_table.outgoing import presence_for
+from node.group.next_table.signatures import Signatures
+from node.group.next_table.states import Moved
+from node.group.next_table.terms import continuing_terms, validate_terms
 from node.group.presence import (
     Consent,
     Presence,
@@ -30,8 +27,9 @@ from node.group.presence import (
     presence_frame,
 )
 from node.group.roster import Entry, Roster
-from node.replica.genesis import MEMBERS_MAX, Descriptor, Join, Origin, build_descriptor
+from node.replica.genesis import MEMBERS_MAX, Join, build_descriptor
 from node.replica.membership import Membership, genesis_members
+from node.results.people import People
 from node.storage.table_file import Table, sign_accept, sign_join
 from tests.english import english
 from tests.fuzz.files import CONTROL_CHARACTER
@@ -49,6 +47,7 @@ from tests.fuzz.links import (
 )
 from tests.fuzz.structure import Attacker
 from tests.fuzz.target import Sandbox, Target
+from tests.stress.group_tables import GroupTable, name_on
 
 OWN = COMPUTERS[1]
 """The node under test."""
@@ -56,6 +55,9 @@ FRIENDS = COMPUTERS[0], COMPUTERS[2]
 SENDERS = {computer.identity: computer for computer in (*FRIENDS, SAM)}
 ATTACKER = Attacker(TABLE.chain_id, MEMBERS[0].identity, MEMBERS[2].identity, STRANGER.identity)
 CONTINUING = continuing_terms(TABLE.descriptor, TABLE.chain_id)
+STALLED = GroupTable(TABLE, MEMBERS)
+"""The table of the role "member". The target `checkpoints` covers hostile checkpoints."""
+STALLED.is_stalled = True
 STEPS_MAX = 40
 
 Role = Literal["host", "joiner", "member"]
@@ -75,12 +77,6 @@ class PresenceAttack(NamedTuple):
     steps: list[Step]
 
 
-def _successor(draft: Descriptor) -> Descriptor:
-    """Add an origin and a start. The target `checkpoints` covers where they come from."""
-    origins = (Origin(TABLE.chain_id, 0, bytes(32), ()),)
-    return replace(draft, stacks=(0,) * len(draft.members), origins=origins, start=bytes(32))
-
-
 def _seeds() -> Iterator[PresenceAttack]:
     def step(presence: Presence) -> Step:
         return Step(ATTACKER.unsign(presence_frame(presence)), is_late=True, click="agree")
@@ -98,7 +94,9 @@ def _seeds() -> Iterator[PresenceAttack]:
             terms.name, NONCE, members, terms.params, keeps_stacks=bool(terms.keeps_stacks),
             continues=terms.continues, people=people,
         )  # fmt: skip
-        draft = _successor(draft) if terms.continues else draft
+        checkpoint = STALLED.checkpoint(0)
+        if terms.continues:
+            draft, _ = checkpoint.successor(replace(draft, stacks=(0,) * len(members)))
         accepts = tuple(sign_accept(keys, draft) for keys in MEMBERS)
         presences = [stranger]
         for slot in (0, 2):
@@ -106,9 +104,10 @@ def _seeds() -> Iterator[PresenceAttack]:
             consent = Consent(terms, NONCE, 1, (SAM.identity,), (draft,), accepts[slot])
             presences.append(
                 Presence(
-                    COMPUTERS[slot], consent=(consent,), requests=(join,), declined=(bytes(32),)
+                    COMPUTERS[slot], TABLE.chain_id, consent=(consent,), requests=(join,),
+                    declined=(bytes(32),), checkpoint=checkpoint.id,
                 )
-            )
+            )  # fmt: skip
         signed = Table(draft, accepts, TABLE.addresses)
         moved = Presence(
             FRIENDS[0], signed.chain_id, (signed.record,), removed=(key_id(SAM.identity),)
@@ -117,19 +116,20 @@ def _seeds() -> Iterator[PresenceAttack]:
 
 
 class _Node:
-    """Drives a desk and a lobby as a `Place` does, and checks what it would send to its peers."""
+    """Runs admission and the machine as `Driver` does, and checks what it would send."""
 
     def __init__(self, role: Role) -> None:
         self.role, self.heard = role, dict[bytes, Presence]()
-        self.desk, self.lobby = Desk(), Lobby(MEMBERS[1], GROUP)
+        self.admission, self.machine = Admission(), NextTable(MEMBERS[1], lambda: NONCE)
+        self.signatures = Signatures(identity=OWN.identity)
         self.roster = Roster().approve(Entry.of(computer.member) for computer in FRIENDS)
         members = genesis_members(TABLE.descriptor)[slice(1, 2) if role == "host" else slice(3)]
         self._membership = Membership.genesis(members, range(len(members)))
 
     @property
-    def venue(self) -> Venue:
+    def admission_facts(self) -> AdmissionFacts:
         is_host = self.role == "host"
-        return Venue(
+        return AdmissionFacts(
             chain_id=TABLE.chain_id, membership=self._membership, me=0 if is_host else 1,
             params=decode_params(TERMS.params), roster=self.roster, seats=MEMBERS_MAX * is_host,
             members={} if is_host else self._friends(),
@@ -139,23 +139,25 @@ class _Node:
         approved = {entry.identity for entry in self.roster.entries if not entry.guest}
         return {key: peer for key, peer in self.heard.items() if key in approved}
 
-    def _situation(self) -> Situation:
+    def _facts(self, now_ms: int) -> Facts:
+        links = [
+            PeerLink(
+                identity=key, is_member=self.role == "member" and key != SAM.identity, presence=peer
+            )
+            for key, peer in self.heard.items()
+        ]
+        role: HostFacts | JoinerFacts | TableFacts
         if self.role == "host":
-            applicants = [request.applicant for request in self.desk.waiting]
-            return hosting_situation(
-                OWN, self.roster, TERMS, applicants, self.heard, closing_stacks={}
-            )
-        if self.role == "joiner":
-            return joining_situation(
-                OWN, self.roster, FRIENDS[0].identity, self.heard, closing_stacks={}
-            )
-        peers = {key: with_valid_terms(peer, CONTINUING) for key, peer in self._friends().items()}
-        present = Screen(computers=(OWN, *(peer.sender for peer in peers.values())))
-        situation = Situation(
-            own=OWN, roster=self.roster, peers=peers, present=present, successor=_successor
-        )
-        offer = self.lobby.offer(situation)
-        return replace(situation, present=replace(present, terms=offer[0] if offer else None))
+            applicants = [request.applicant for request in self.admission.waiting]
+            role = HostFacts(terms=TERMS, seats=MEMBERS_MAX, applicants=applicants)
+        elif self.role == "joiner":
+            role = JoinerFacts(inviter=FRIENDS[0].identity)
+        else:
+            role = STALLED.facts(self.signatures, self.roster, links, 0, {})
+        return Facts(
+            now_ms=now_ms, group=GROUP, own=OWN, roster=self.roster, people=People(), links=links,
+            known_name=lambda identity: name_on(self.roster, identity), role=role,
+        )  # fmt: skip
 
     def receive(self, frame: bytes, now_ms: int) -> None:
         for sender in SENDERS:
@@ -163,21 +165,35 @@ class _Node:
                 presence = parse_presence(frame, sender)
             except DecodeError:
                 continue
-            if not any(validate_terms(room.terms) for room in presence.room):
+            if not any(validate_terms(room.terms) for room in presence.hosted):
                 self.heard[sender] = presence
                 for request in presence.requests:
-                    self.desk.receive(self.venue, request, sender.hex(), now_ms, 9 * GRACE_MS)
+                    self.admission.receive(
+                        self.admission_facts, request, sender.hex(), now_ms, 9 * GRACE_MS
+                    )
 
-    def step(self, now_ms: int) -> Table | None:
-        venue, situation = self.venue, self._situation()
-        self.desk.expire(venue, now_ms)
-        self.desk.due_approvals(venue)
-        requests = [self.desk.view(venue, request) for request in self.desk.requests(venue)]
-        if (table := self.lobby.step(situation, now_ms)) is not None:
-            assert table.validate() is None
-            self.lobby.roster_after(table, self.roster)
-            return table
-        view, click = self.lobby.view(situation, now_ms), self.lobby.click
+    def step(self, now_ms: int, command: Command | None = None) -> bool:
+        """Return True if the node has moved to a table."""
+        admission_facts = self.admission_facts
+        self.admission.expire(admission_facts, now_ms)
+        self.admission.due_approvals(admission_facts)
+        requests = [
+            self.admission.view(admission_facts, request)
+            for request in self.admission.requests(admission_facts)
+        ]
+        for effect in self.machine.step(self._facts(now_ms), command):
+            match effect:
+                case StoreSignatures(signatures):
+                    self.signatures = signatures
+                case StoreFoundedTable(table, phones):
+                    assert table.validate() is None
+                    self.roster.approve((*phones, *map(Entry.of, table.descriptor.members)))
+                case _:
+                    pass
+        now = self.machine.situation
+        if isinstance(now.state, Moved):
+            return True
+        view = now.agreement
         shown = (
             *english(view.notes),
             *view.computers,
@@ -185,30 +201,29 @@ class _Node:
             *(request.name for request in requests),
         )
         assert not CONTROL_CHARACTER.search("".join(shown))
-        screen = self.lobby.screen("")
-        assert screen is not None
-        own = Presence(
-            OWN, removed=self.roster.removed_ids, consent=(click.consent,) if click else (),
-            room=(room_of(screen, situation, TERMS, MEMBERS_MAX),) if self.role == "host" else (),
-            requests=self.desk.forwarded(self.venue), declined=self.desk.declined,
-        )  # fmt: skip
-        assert parse_presence(presence_frame(own), OWN.identity) == own
-        return None
+        for link in now.facts.links:
+            own = replace(
+                presence_for(now, link), requests=self.admission.forwarded(admission_facts),
+                declined=self.admission.declined,
+            )  # fmt: skip
+            assert parse_presence(presence_frame(own), OWN.identity) == own
+        return False
 
-    def click(self, button: Button) -> None:
-        screen = self.lobby.screen("")
-        assert screen is not None
+    def click(self, button: Button) -> Command | None:
+        """Press a button, and return the command for the machine if it has one."""
+        screen = self.machine.situation.screen
         match button:
             case "agree" | "leave out" if screen.terms is not None:
                 without = [c.identity for c in screen.computers[:1] if button == "leave out"]
-                self.lobby.press(screen, screen.terms, NONCE, without=without)
+                return Agree(screen, screen.terms, without)
             case "approve" | "decline":
-                for request in self.desk.requests(self.venue)[:1]:
-                    self.desk.decide(request, approves=button == "approve")
+                for request in self.admission.requests(self.admission_facts)[:1]:
+                    self.admission.decide(request, approves=button == "approve")
             case "remove":
                 self.roster = self.roster.remove([Entry.of(FRIENDS[1].member)])
             case _:
                 pass
+        return None
 
 
 def _feed(attack: PresenceAttack, _sandbox: Sandbox) -> bool:
@@ -216,10 +231,11 @@ def _feed(attack: PresenceAttack, _sandbox: Sandbox) -> bool:
     for frame, is_late, click in attack.steps[:STEPS_MAX]:
         node.receive(ATTACKER.sign(frame), now_ms)
         for _ in range(2):
-            if node.step(now_ms) is not None:
+            if node.step(now_ms):
                 return True
             now_ms += GRACE_MS * is_late
-        node.click(click)
+        if (command := node.click(click)) and node.step(now_ms, command):
+            return True
     return False
 
 

@@ -17,7 +17,7 @@ from netsim.tiers.node.phone import ACTION_SECONDS, RETRY_SECONDS, Phone
 from node.clock import wall_clock_ms
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Roll, Sit
-from node.group.credentials import pass_digest
+from node.group.admission.credentials import pass_digest
 from node.storage.keystore import Keys
 from node.web.static_files import first_visit_paths
 from tests.harness.raw_socket import opening

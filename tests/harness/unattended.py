@@ -27,7 +27,7 @@ from tests.harness.ports import free_ports
 
 ROOT = Path(__file__).parents[2]
 SHORT_MATCH = ("--preset", "match", "--rule", "hands=1", "--rule", "betting_min_ms=0")
-NO_COUNTDOWN = {"auto_start.COUNTDOWN_MS": 0}
+NO_COUNTDOWN = {"phone_start.COUNTDOWN_MS": 0}
 RETRY_SECONDS = 0.05
 
 
@@ -63,18 +63,19 @@ def unattended_server(
 ) -> Iterator[UnattendedServer]:
     """Run a server in the data directory `root`, and kill it on exit. Its log is `root.log`.
 
-    `waits_ms` replaces constants of `node.group`, so that a caller need not wait for countdowns.
+    `waits_ms` replaces constants of `abandonment`, `phone_start` and `situation`.
     With an `invite`, the server joins a cluster.
     """
     data_dir = DataDir(root)
     if not root.exists():
         write_config(data_dir, root.name if invite else "Club", "127.0.0.1:0")
         update_app_settings(data_dir, guest_port=free_ports(1)[0])
-    changes = (
-        f"import node.group.{name.partition('.')[0]}; node.group.{name} = {value}"
-        for name, value in waits_ms.items()
+    imports = (
+        "from node.group.autopilot import abandonment, phone_start",
+        "from node.group.next_table import situation",
     )
-    program = "\n".join((*changes, "from node.__main__ import main", "main()"))
+    changes = (f"{name} = {value}" for name, value in waits_ms.items())
+    program = "\n".join((*imports, *changes, "from node.__main__ import main", "main()"))
     role = ("join", invite) if invite else ("host",)
     command = *role, "--unattended", "--exit-on-eof", "--data", str(root), *options
     with (

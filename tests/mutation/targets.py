@@ -153,7 +153,7 @@ AREAS = {
     ),
     "admission": Area(
         {
-            "node/group/desk.py": (
+            "node/group/admission/policy.py": (
                 "receive",
                 "_enqueue",
                 "expire",
@@ -166,6 +166,7 @@ AREAS = {
                 "_make_room",
                 "requests",
                 "approved_by_option",
+                "listed",
                 "approves_unasked",
                 "due_approvals",
                 "_table_refusal",
@@ -178,25 +179,26 @@ AREAS = {
                 "approve",
                 "forget",
             ),
-            "node/group/open_group.py": (
-                "_open_session",
-                "_known_name",
+            "node/group/open_group.py": ("_open_session", "known_name"),
+            "node/group/join_requests.py": (
                 "advertisement",
-                "_may_watch",
-                "_take_seat",
-                "_address",
-                "_is_asked",
-                "_set_link_deadline",
+                "is_invited",
+                "_receive_computer",
+                "_introduce",
+                "_is_own_request",
             ),
-            "node/group/reception.py": ("_receive_computer", "_is_own_request"),
-            "node/group/removals.py": (),
+            "node/group/presence_sender.py": ("send", "_visible_part", "_set_deadline"),
+            "node/group/driver.py": (),
             "node/group/rules_check.py": (),
-            "node/group/seat_request.py": (),
-            "node/group/other_tables.py": (),
-            "node/group/table_place.py": ("_known_name", "_present", "_introduce"),
+            "node/group/seat_request.py": ("add_to", "check"),
+            "node/group/next_table/facts.py": ("present_members",),
+            "node/group/next_table/offers.py": ("is_void",),
+            "node/group/roles/removals.py": (),
+            "node/group/roles/other_tables.py": (),
+            "node/group/roles/table_member.py": (),
         },
         (
-            "tests/node/group/test_desk.py",
+            "tests/node/group/test_admission.py",
             "tests/node/group/test_seats.py",
             "tests/node/group/test_seats_at_nodes.py",
             "tests/node/group/test_roster.py",
@@ -204,9 +206,9 @@ AREAS = {
             "tests/node/group/test_cluster.py",
             "tests/node/group/test_cluster_by_hand.py",
             "tests/node/group/test_unattended.py",
-            "tests/node/group/test_auto_start.py",
+            "tests/node/group/test_phone_start.py",
             "tests/node/group/test_ways_to_continue.py",
-            "tests/node/group/test_places.py",
+            "tests/node/group/test_roles.py",
             "tests/node/group/test_applicants.py",
             "tests/node/group/test_guest_admission.py",
             "tests/node/group/test_versions.py",
@@ -222,26 +224,36 @@ AREAS = {
     ),
     "lobby": Area(
         {
-            "node/group/lobby.py": (
-                "step",
-                "_is_outdated",
+            "node/group/next_table/machine.py": ("transition", "_sign", "_may_take"),
+            "node/group/next_table/situation.py": ("withdrawal_reason",),
+            "node/group/next_table/outgoing.py": ("presence_for", "own_consent"),
+            "node/group/next_table/lobby.py": (
+                "leading_terms",
+                "has_lost_computer",
+                "has_other_terms",
+                "updated_click",
+                "consents",
                 "_list",
-                "_missing",
-                "_unsigned",
-                "_make_draft",
-                "_acceptable_params",
-                "_differences",
-                "offer",
-                "hosting_situation",
+                "missing",
+                "unsigned",
+                "make_draft",
+                "draft_to_sign",
+                "signed_table",
+                "acceptable_params",
+                "differences",
+                "hosted_lobby",
+                "_draft_of",
+            ),
+            "node/group/next_table/lobby_screen.py": (),
+            "node/group/next_table/terms.py": (
                 "with_valid_terms",
                 "has_rules",
+                "params_for",
                 "people_after",
-                "_consents",
-                "_draft_of",
-                "_params_for",
             ),
             "node/group/presence.py": (),
-            "node/group/seating.py": ("_observe", "_presence_for", "_adopt_relays"),
+            "node/group/roles/lobby_host.py": (),
+            "node/group/roles/joiner.py": ("read_facts", "_adopt_relays"),
             "node/group/stored_tables.py": (),
             "node/replica/genesis.py": (),
             "node/storage/table_file.py": (),
@@ -250,7 +262,7 @@ AREAS = {
             "tests/node/group/test_lobby.py",
             "tests/node/group/test_lobby_of_a_move.py",
             "tests/node/replica/test_genesis.py",
-            "tests/node/group/test_places.py",
+            "tests/node/group/test_roles.py",
             "tests/node/group/test_lobby_joining.py",
             "tests/node/group/test_applicants.py",
             "tests/node/group/test_group_attacks.py",
@@ -442,41 +454,41 @@ REASONS: Mapping[str, str] = {
     "node/replica/execution.py Execution.has_work: bool(items)": (
         "an optimization: the next operand is also false for no items"
     ),
-    "node/group/desk.py Venue.may_approve: self.me is not None": "no validator's slot is None",
+    "node/group/admission/policy.py AdmissionFacts.may_approve: self.me is not None": (
+        "no validator's slot is None"
+    ),
     (
-        "node/group/desk.py Desk._declined_text: "
-        "self._declined or any((peer.declined for peer in venue.members.values()))"
+        "node/group/admission/policy.py Admission._declined_text: "
+        "self._declined or any((peer.declined for peer in facts.members.values()))"
     ): ("an optimization: if nobody has declined, enough validators are left to approve"),
-    "node/group/desk.py Desk.receive: self._declined": (
+    "node/group/admission/policy.py Admission.receive: self._declined": (
         "an optimization: an empty set has nothing to discard"
     ),
     "node/results/branches.py Game.takes_more_than_bets: me": (
         "without an identity, no result has such a player"
     ),
-    "node/group/desk.py Desk._make_room: victim": "a full pool has a first request",
-    "node/group/reception.py Reception.asks_for_hall: venue is not None": (
-        "only a hosted lobby and a table ask, and both have a venue"
+    "node/group/admission/policy.py Admission._make_room: victim": (
+        "a full pool has a first request"
+    ),
+    "node/group/join_requests.py JoinRequestHandler.asks_for_hall: facts is not None": (
+        "only a hosted lobby and a table ask, and both have facts"
     ),
     "node/group/roster.py Roster.approve: not new.guest": (
         "an optimization: a phone replaces only the entry of its own key, which is dropped anyway"
     ),
-    "node/group/lobby.py _params_for: bank < 0": (
+    "node/group/next_table/terms.py params_for: bank < 0": (
         "parameters with a negative bank cannot be decoded, so their descriptor is invalid"
     ),
-    "node/group/open_group.py OpenGroup._open_session: self.place is None": (
-        "only a place opens links"
+    "node/group/join_requests.py JoinRequestHandler.decide: facts is None": (
+        "without a lobby or a table, there is no request"
     ),
-    "node/group/open_group.py Place.decide: venue is None": "without a venue, there is no request",
-    "node/group/table_place.py TablePlace._introduce: member is None": (
-        "the desk has just found the member"
+    "node/group/join_requests.py JoinRequestHandler._introduce: member is None": (
+        "admission has just found the member"
     ),
     (
-        "node/group/table_place.py TablePlace._introduce: "
+        "node/group/join_requests.py JoinRequestHandler._introduce: "
         "not runtime.book.addresses_of(newcomer.identity)"
     ): ("the address book also keeps the addresses that it has"),
-    "node/group/seating.py HostedLobby._presence_for: room is None": (
-        "each step updates the room first"
-    ),
     "node/proofs/replay.py _next_epoch: isinstance(next_epoch, str)": (
         "executing the blocks has already validated every key"
     ),

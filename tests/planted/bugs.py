@@ -858,7 +858,7 @@ _KEY_LABELS = {
     "request-flooder": "asker",
     "no-faults": "party4",
     "offline-player": "gone",
-    "fast-players": "eager",
+    "fast-players": "auto_joiners",
     "small-bank": "poor",
     "unstable": "stormy",
 }

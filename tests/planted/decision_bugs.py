@@ -6,10 +6,12 @@ from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
 from node.app import home
-from node.group import desk, open_group
-from node.group.desk import Desk
-from node.group.open_group import OpenGroup, Place
-from node.group.removals import Removals
+from node.group import open_group
+from node.group.admission import policy
+from node.group.admission.policy import Admission
+from node.group.join_requests import JoinRequestHandler
+from node.group.open_group import OpenGroup
+from node.group.roles.removals import Removals
 from node.group.roster import Roster, load_roster
 from node.results.result_store import ResultStore
 from node.results.standings import Decision
@@ -37,6 +39,11 @@ workload = {think = "3s", buttons = ["play-again", "continue", "offer"], whims =
 table.rules = ["betting_min_ms=1000"]
 fault = [%s]
 """
+_ONE_IDLES = """
+    {kind = "partition", at = "1s", for = "1h"},
+    {kind = "distraction", nodes = [0], at = "40s", for = "1h"},
+"""
+"""Node 1's branch grows much longer, so it would outrank the other even once it is abandoned."""
 DECISION_SCENARIOS = {
     "host-removes": _ONE_HOST % (2, ["remove"]),
     "host-resets": _ONE_HOST % (2, ["reset-link", "lock"]),
@@ -45,6 +52,7 @@ DECISION_SCENARIOS = {
     "missed-game": _TWO_APART
     % '{kind = "crash", nodes = [1], at = "5s", for = "60s"}, {kind = "end-game", at = "35s"}',
     "reunion": _TWO_APART % '{kind = "partition", at = "1s", for = "60s"}',
+    "uneven-reunion": (_TWO_APART % _ONE_IDLES).replace('"50s"', '"90s"'),
 }
 """Each is a corner of `party-swarm`, in which its bugs show within seconds."""
 
@@ -93,19 +101,19 @@ def _link_reset_forgotten(patcher: Patcher) -> None:
 @bug("old-code-works", rule="decision", scenario="host-resets", seeds=5)
 def _old_code_works(patcher: Patcher) -> None:
     """A code that has been replaced still seats a phone."""
-    patcher.patch(desk, "_is_phone_code", lambda _codes, secret: bool(secret))
+    patcher.patch(policy, "_is_phone_code", lambda _codes, secret: bool(secret))
 
 
 @bug("code-ignored", rule="decision", scenario="host-resets", seeds=1)
 def _code_ignored(patcher: Patcher) -> None:
     """A phone with the code needs an approval."""
-    patcher.patch(desk, "_is_phone_code", lambda _codes, _secret: False)
+    patcher.patch(policy, "_is_phone_code", lambda _codes, _secret: False)
 
 
 @bug("seat-restored-unasked", rule="decision", scenario="host-resets", seeds=5)
 def _seat_restored_unasked(patcher: Patcher) -> None:
     """The code is enough to take over another guest's seat."""
-    patcher.patch(Desk, "approves_unasked", lambda _self, _venue, request: request.is_invited)
+    patcher.patch(Admission, "approves_unasked", lambda _self, _facts, request: request.is_invited)
 
 
 @bug("approval-forgotten", rule="decision", scenario="host-approves", seeds=3)
@@ -117,8 +125,12 @@ def _approval_forgotten(patcher: Patcher) -> None:
 @bug("decline-approves", rule="decision", scenario="host-approves", seeds=5)
 def _decline_approves(patcher: Patcher) -> None:
     """Declining a request approves it."""
-    decide = Place.decide
-    patcher.patch(Place, "decide", lambda self, request, **_: decide(self, request, approves=True))
+    decide = JoinRequestHandler.decide
+    patcher.patch(
+        JoinRequestHandler,
+        "decide",
+        lambda self, request, **_: decide(self, request, approves=True),
+    )
 
 
 @bug("phones-served-again", rule="decision", scenario="host-leaves", seeds=10)

@@ -4,21 +4,30 @@ from collections.abc import Sequence
 from types import SimpleNamespace
 from typing import Any
 
+from msgspec.structs import replace
+
 from netsim.byzantine.faulty_founder import with_theft
 from netsim.runner.patcher import Patcher
 from node.game.params import decode_params
 from node.game.session import GameSession
 from node.game.state import GameState
-from node.group import move, signatures
-from node.group.branches import Meeting
-from node.group.lobby import Lobby, Situation
-from node.group.move import Move
-from node.group.other_tables import OtherTables
-from node.group.own_history import OwnHistory
+from node.group import presence_sender
+from node.group.autopilot.autopilot import Autopilot
+from node.group.next_table import move, offers, signatures, situation
+from node.group.next_table.branches import Meeting
+from node.group.next_table.commands import Agree, Command
+from node.group.next_table.facts import Quorum, Stall
+from node.group.next_table.lobby import Lobby
+from node.group.next_table.move import Move
+from node.group.next_table.offers import find_offers
+from node.group.next_table.outgoing import presence_for
+from node.group.next_table.signatures import Signatures
+from node.group.next_table.situation import Situation
+from node.group.next_table.states import Stopped
+from node.group.roles.own_history import OwnHistory
+from node.group.roles.stall_watch import StallWatch
+from node.group.roles.table_member import TableMember
 from node.group.signature_store import SignatureStore
-from node.group.signatures import Signatures
-from node.group.stall_watch import StallWatch
-from node.group.table_place import TablePlace
 from node.proofs import checkpoint
 from node.proofs.checkpoint import own_checkpoint
 from node.replica.carry import carry
@@ -104,21 +113,26 @@ MOVE_SCENARIOS = {
 @bug("move-unasked", rule="consent", scenario="two-of-three", seeds=1)
 def _move_unasked(patcher: Patcher) -> None:
     """A majority continues without a click."""
-    update = TablePlace._update
+    step = Autopilot.step
 
-    def press(self: TablePlace, situation: Situation) -> None:
-        if self._stall.has_waited_enough and self._lobby.click is None:
-            self._press(self._screen(), self._same_terms, is_proposal=True)
-        else:
-            update(self, situation)
+    def agree(self: Autopilot, now: Situation, facts: Any) -> Command | None:
+        if isinstance(now.state, Stopped) and facts.table.stall.is_worth_asking:
+            return Agree(now.screen, facts.table.terms, is_proposal=True)
+        return step(self, now, facts)
 
-    patcher.patch(TablePlace, "_update", press)
+    patcher.patch(Autopilot, "step", agree)
 
 
 @bug("asked-too-soon", rule="premature", scenario="one-of-two", seeds=1)
 def _asked_too_soon(patcher: Patcher) -> None:
     """Continue is suggested as soon as a link closes."""
-    patcher.patch(StallWatch, "has_waited_enough", vars(StallWatch)["lacks_quorum"])
+    read = StallWatch.read
+
+    def ask_at_once(self: StallWatch, quorum: Quorum, *, can_vote: bool) -> Stall:
+        stall = read(self, quorum, can_vote=can_vote)
+        return replace(stall, is_worth_asking=quorum.is_lacking or not can_vote)
+
+    patcher.patch(StallWatch, "read", ask_at_once)
 
 
 @bug("leaving-not-stored", rule="rethrown", scenario="last-vote-lost", seeds=1)
@@ -131,11 +145,11 @@ def _leaving_not_stored(patcher: Patcher) -> None:
 def _signer_votes_again(patcher: Patcher) -> None:
     """A founder that has signed goes back as soon as the move seems to have failed."""
 
-    def forget(self: Move, *_: Any) -> Signatures:
-        stored = self._signatures()
+    def forget(self: Situation) -> Signatures:
+        stored = self.signatures
         return stored if self.is_leaving else Signatures(identity=stored.identity)
 
-    patcher.patch(Move, "go_back", forget)
+    patcher.patch(Situation, "signatures_after_release", forget)
 
 
 @bug("signature-kept-valid", rule="left", scenario="late-move", seeds=1)
@@ -147,7 +161,7 @@ def _signature_kept_valid(patcher: Patcher) -> None:
 @bug("void-table-offered", rule="left", scenario="late-move", seeds=1)
 def _void_table_offered(patcher: Patcher) -> None:
     """A founder is offered the table whose signature it has voided."""
-    patcher.patch(OwnHistory, "is_void", lambda _self, _table: False)
+    patcher.patch(offers, "is_void", lambda _other, _signatures: False)
 
 
 @bug("void-unheard", rule="left", scenario="late-move-unseen", seeds=1)
@@ -165,12 +179,12 @@ def _needless_signature_voided(patcher: Patcher) -> None:
 @bug("click-signs-twice", rule="consent", scenario="two-drafts", seeds=1)
 def _click_signs_twice(patcher: Patcher) -> None:
     """One click signs every successor that the host drafts."""
-    differences = Lobby._differences
+    differences = Lobby.differences
 
     def overlook(*args: Any) -> Any:
         return [text for text in differences(*args) if text.code != "note_move_interrupted"]
 
-    patcher.patch(Lobby, "_differences", overlook)
+    patcher.patch(Lobby, "differences", overlook)
 
 
 @bug("notarized-block-dropped", rule="lost-bet", scenario="last-vote-lost", seeds=1)
@@ -214,7 +228,7 @@ def _known_roll_rethrown(patcher: Patcher) -> None:
 def _stacks_not_carried(patcher: Patcher) -> None:
     """The game after a held roll starts with twice the buy-in instead of the stacks."""
     patcher.patch(
-        Situation, "expected_stack", lambda _s, terms, _n: 2 * decode_params(terms.params).buy_in
+        Lobby, "expected_stack", lambda _s, terms, _n: 2 * decode_params(terms.params).buy_in
     )
 
 
@@ -239,7 +253,7 @@ def _absent_shooter_awaited(patcher: Patcher) -> None:
 @bug("offer-hidden", rule="split", scenario="one-of-two", seeds=1)
 def _offer_hidden(patcher: Patcher) -> None:
     """A node never offers to rejoin the others."""
-    patcher.patch(OtherTables, "offers", lambda _self: [])
+    patcher.patch(situation, "find_offers", lambda *a, **k: replace(find_offers(*a, **k), open=()))
 
 
 @bug("end-not-offered", rule="split", scenario="end-missed", seeds=1)
@@ -250,7 +264,7 @@ def _end_not_offered(patcher: Patcher) -> None:
     patcher.patch(Meeting, "is_offered", unless_ended)
 
 
-@bug("abandoned-branch-asks", rule="standings", scenario="reunion", seeds=5)
+@bug("abandoned-branch-asks", rule="standings", scenario="uneven-reunion", seeds=5)
 def _abandoned_branch_asks(patcher: Patcher) -> None:
     """A branch keeps its claim although all its players have come over."""
     patcher.patch(branches, "_has_come_over", lambda _held, _rival: False)
@@ -293,8 +307,8 @@ def _loss_unlimited(patcher: Patcher) -> None:
 @bug("halves-swap", rule="split", scenario="equal-halves", seeds=1)
 def _halves_swap(patcher: Patcher) -> None:
     """A computer does not tell the others that it is moving to their table."""
-    patcher.patch(OtherTables, "_joins", b"")
-    patcher.patch(OtherTables, "is_welcome", True)
+    patcher.patch(presence_sender, "presence_for", lambda *a: replace(presence_for(*a), joins=b""))
+    patcher.patch(Situation, "is_welcome", True)
 
 
 @bug("podium-left", rule="reopened", scenario="one-half-finishes", seeds=3)
@@ -341,5 +355,5 @@ def _stranded_phone_kept(patcher: Patcher) -> None:
 @bug("keep-stacks-ignored", rule="consent", scenario="last-share-lost", seeds=1)
 def _keep_stacks_ignored(patcher: Patcher) -> None:
     """A new game starts with the buy-in, although the player has chosen to keep the stacks."""
-    new_game = TablePlace.new_game
-    patcher.patch(TablePlace, "new_game", lambda *args, **_: new_game(*args, keeps_stacks=False))
+    new_game = TableMember.new_game
+    patcher.patch(TableMember, "new_game", lambda *args, **_: new_game(*args, keeps_stacks=False))

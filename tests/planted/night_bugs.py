@@ -1,4 +1,4 @@
-"""Planted bugs outside the replica: in the places, the result exchange and the guest server."""
+"""Planted bugs outside the replica: in the group, the result exchange and the guest server."""
 
 from collections.abc import Callable, Sequence
 from typing import Any
@@ -7,8 +7,11 @@ from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
 from node.errors import ErrorCode, OperatorError
-from node.group.seating import Joiner
-from node.group.table_place import TablePlace
+from node.group.autopilot.autopilot import Autopilot
+from node.group.next_table.commands import Agree, Command
+from node.group.next_table.facts import JoinerFacts, TableFacts
+from node.group.next_table.situation import Situation
+from node.group.next_table.states import Reason, Stopped
 from node.results import game_report, report, standings
 from node.results.result_exchange import ResultExchange
 from node.results.standings import PlayerStanding, Standings
@@ -44,36 +47,39 @@ fault = [{kind = "end-game", on = "rolls"}]
 """No computer fails here. In `NIGHT`, an outage also moves the players on from an ended table."""
 
 
+def _agree_unasked(patcher: Patcher, role: type[JoinerFacts | TableFacts]) -> None:
+    step = Autopilot.step
+
+    def agree(self: Autopilot, now: Situation, facts: Any) -> Command | None:
+        if isinstance(facts.role, role) and isinstance(now.state, Stopped) and now.screen.terms:
+            return Agree(now.screen, now.screen.terms)
+        return step(self, now, facts)
+
+    patcher.patch(Autopilot, "step", agree)
+
+
 @bug("ready-unasked", rule="consent", scenario=NIGHT, seeds=3)
 def _ready_unasked(patcher: Patcher) -> None:
     """A node in a lobby is ready without a click."""
-    update = Joiner._update
-
-    def press_ready(self: Joiner, situation: Any) -> None:
-        if (terms := self._screen().terms) is not None and self._lobby.click is None:
-            self._press(self._screen(), terms, is_proposal=False)
-        update(self, situation)
-
-    patcher.patch(Joiner, "_update", press_ready)
+    _agree_unasked(patcher, JoinerFacts)
 
 
 @bug("next-game-unasked", rule="consent", scenario=NIGHT, seeds=3)
 def _next_game_unasked(patcher: Patcher) -> None:
     """A node agrees to any next game that another proposes."""
-    update = TablePlace._update
-
-    def agree(self: TablePlace, situation: Any) -> None:
-        if (terms := self._screen().terms) is not None and self._lobby.click is None:
-            self._press(self._screen(), terms, is_proposal=False)
-        update(self, situation)
-
-    patcher.patch(TablePlace, "_update", agree)
+    _agree_unasked(patcher, TableFacts)
 
 
 @bug("ended-table-runs", rule="L", scenario=PLAY_AGAIN, seeds=3)
 def _ended_table_runs(patcher: Patcher) -> None:
     """Only a table without a quorum counts as stopped."""
-    patcher.patch(TablePlace, "_is_stopped", property(lambda self: self._stall.lacks_quorum))
+
+    def stop_reason(self: Situation) -> Reason | None:
+        if not self.facts.is_at_table:
+            return Reason.NO_TABLE
+        return Reason.NO_QUORUM if self.lacks_quorum else None
+
+    patcher.patch(Situation, "stop_reason", property(stop_reason))
 
 
 @bug("results-not-offered", rule="standings", scenario=NIGHT, seeds=20)

@@ -5,9 +5,10 @@ from typing import Any
 from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
-from node.group.auto_start import AutoStart
-from node.group.desk import Venue
-from node.group.open_group import Place
+from node.group.admission.policy import AdmissionFacts
+from node.group.autopilot.phone_start import StartVote
+from node.group.driver import Driver
+from node.group.next_table.commands import Cancel, Command
 from node.results import standings
 from node.storage.store import NodeStore
 from node.views import table
@@ -118,20 +119,25 @@ def _pong_ignored(patcher: Patcher) -> None:
 @bug("cancel-ignored", rule="decision", scenario="second-thoughts", seeds=3)
 def _cancel_ignored(patcher: Patcher) -> None:
     """Cancel leaves the agreement to the next game in force."""
-    patcher.patch(Place, "cancel", Place.step)
+    step = Driver.step
+
+    def keep_click(self: Driver, command: Command | None = None) -> None:
+        step(self, None if command == Cancel() and self.situation.click else command)
+
+    patcher.patch(Driver, "step", keep_click)
 
 
 @bug("minority-starts", rule="consent", scenario="sofa", seeds=6)
 def _minority_starts(patcher: Patcher) -> None:
     """One tap on Again starts the next match, however many players are connected."""
-    is_due = AutoStart.is_due
+    is_due = StartVote.is_due
 
-    def ignore_the_others(self: AutoStart, now_ms: int) -> bool:
+    def ignore_the_others(self: StartVote, now_ms: int) -> bool:
         if self._tapped:
             self._seen_ms = dict.fromkeys(self._tapped, now_ms)
         return is_due(self, now_ms)
 
-    patcher.patch(AutoStart, "is_due", ignore_the_others)
+    patcher.patch(StartVote, "is_due", ignore_the_others)
 
 
 @bug("pipeline-forgotten", rule="raised", scenario="two-power-cuts", seeds=3)
@@ -162,12 +168,12 @@ def _oldest_rolls_shown(patcher: Patcher) -> None:
 @bug("phone-stack-not-kept", rule="standings", scenario="close-race", seeds=3)
 def _phone_stack_not_kept(patcher: Patcher) -> None:
     """A new game with the same stacks gives each phone the buy-in."""
-    expected_stack = Venue.expected_stack
+    expected_stack = AdmissionFacts.expected_stack
 
-    def buy_in(self: Venue, applicant: Any) -> int:
+    def buy_in(self: AdmissionFacts, applicant: Any) -> int:
         return self.params.buy_in if applicant.guest else expected_stack(self, applicant)
 
-    patcher.patch(Venue, "expected_stack", buy_in)
+    patcher.patch(AdmissionFacts, "expected_stack", buy_in)
 
 
 @bug("win-given-early", rule="standings", scenario="reunion", seeds=3)

@@ -5,7 +5,8 @@ from typing import Any
 from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
-from node.group.table_place import TablePlace
+from node.group.presence import ClusterStatus
+from node.group.presence_sender import PresenceSender
 from node.replica.table_timers import TableTimers
 from tests.planted.declaration import bug
 
@@ -26,5 +27,9 @@ def _no_stand_in(patcher: Patcher) -> None:
 @bug("others-players-ignored", rule="server", scenario="cluster", seeds=2)
 def _others_players_ignored(patcher: Patcher) -> None:
     """A node ends a game as abandoned if its players are all at other nodes."""
-    status = TablePlace._cluster_status
-    patcher.patch(TablePlace, "_cluster_status", lambda *args: replace(status(*args), has_player=0))
+    status = PresenceSender._cluster_status
+
+    def deny_players(*args: Any) -> tuple[ClusterStatus, ...]:
+        return tuple(replace(each, has_player=0) for each in status(*args))
+
+    patcher.patch(PresenceSender, "_cluster_status", deny_players)

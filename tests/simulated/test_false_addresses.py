@@ -13,7 +13,7 @@ from netsim.model.virtual_sockets import HOST, address_of, host_at
 from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
 from netsim.tiers.node.run import NodeTierRun
-from node.group import lobby
+from node.group.next_table.lobby import Lobby
 from node.network.address_book import AddressBook
 from node.storage.table_file import Table
 from transport.base import Address, parse_address
@@ -42,12 +42,12 @@ class LyingHost:
         self.has_carried = False
         self._true_addresses: dict[int, Address] = {}
         with_known_addresses, receive = (
-            lobby._with_known_addresses,
+            Lobby._with_known_addresses,
             AddressBook.receive_announcement,
         )
 
-        def with_false_addresses(table: Table, situation: lobby.Situation) -> Table:
-            table = with_known_addresses(table, situation)
+        def with_false_addresses(lobby: Lobby, table: Table) -> Table:
+            table = with_known_addresses(lobby, table)
             if HOST.get() != CHEATER:
                 return table
             addresses = tuple((self._lie(own[0]),) for own in table.addresses)
@@ -56,7 +56,7 @@ class LyingHost:
         def withhold(book: AddressBook, body: bytes, now: float) -> bytes | str | None:
             return None if HOST.get() == CHEATER else receive(book, body, now)
 
-        monkeypatch.setattr(lobby, "_with_known_addresses", with_false_addresses)
+        monkeypatch.setattr(Lobby, "_with_known_addresses", with_false_addresses)
         monkeypatch.setattr(AddressBook, "receive_announcement", withhold)
 
     def _lie(self, text: str) -> str:

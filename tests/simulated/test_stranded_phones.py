@@ -14,7 +14,9 @@ from netsim.tiers.node.phone import STEADY_SECONDS, MovedError, Phone
 from netsim.tiers.node.run import NodeTierRun
 from node.control.requests import Submit
 from node.game.operations import PlaceBet, Sit
-from node.group.table_place import TablePlace
+from node.group.next_table.commands import Command
+from node.group.next_table.machine import Change
+from node.group.next_table.situation import Situation
 from node.replica.membership import SetLocked
 from transport.base import parse_address
 
@@ -68,11 +70,16 @@ class Room:
 
     def suspend(self) -> None:
         """Make computer 0 leave the table as in a move, while its links stay up."""
-        place = self.computers[0].place
-        assert isinstance(place, TablePlace)
-        signatures = place._signatures
-        signatures.value = signatures.value.leave()
-        vars(place._move).update(go_back=lambda *_: signatures.value)
+        member = self.computers[0].member
+        assert member is not None
+        member._signatures.value = member._signatures.value.leave()
+        transition = member.driver.machine.transition
+
+        def never_release(now: Situation, command: Command | None) -> Change | None:
+            vars(now).update(signatures_after_release=lambda: now.signatures)
+            return transition(now, command)
+
+        vars(member.driver.machine).update(transition=never_release)
 
     def close_lid(self, seconds: int = 100, index: int = 0) -> None:
         self.computers[index].process.suspend(seconds * 1_000_000)
@@ -151,10 +158,10 @@ def test_crowd_spreads_over_the_fallbacks_with_one_new_socket_each(
 
 def test_phone_returns_to_its_computer_only_once_that_plays_steadily() -> None:
     async def script(room: Room) -> None:
-        heal, place = room.cut_peers(), room.computers[0].place
+        heal, member = room.cut_peers(), room.computers[0].member
         await until(room.have_all_left)
         heal()
-        await until(lambda: isinstance(place, TablePlace) and place.is_live)
+        await until(lambda: member is not None and member.is_live)
         await trio.sleep(STEADY_SECONDS - 1)
         assert room.have_all_left()
         await until(lambda: room.servers() == [0])

@@ -203,10 +203,11 @@ def stopping(seeds: int) -> None:
               help="Number of runs.")  # fmt: skip
 @click.option("--first", type=int, default=0, show_default=True, help="Seed of the first run.")
 def groups(seeds: int, first: int) -> None:
-    """Found tables and admit players beside a Byzantine member.
+    """Found tables, continue games and admit players beside a Byzantine member.
 
-    Four honest computers run the lobby, the roster and the queue of join requests under link
-    losses, partitions, crashes and restored backups. The first failing seed ends the test.
+    Four honest computers run the state machine for the next table, the roster and the queue of join
+    requests under link losses, partitions, crashes and restored backups. The first failing seed
+    ends the test.
     """
 
     totals: Counter[str] = Counter()

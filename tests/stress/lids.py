@@ -23,7 +23,6 @@ from netsim.scenario.schema import Button
 from netsim.tiers.node.run import NodeTierRun
 from netsim.tiers.outcome import FaultRecord, TableResult
 from node.analysis.event_log import TraceEvent
-from node.group.table_place import TablePlace
 
 ROLL_MS = 20_000
 """When the shooter rolls. A node that has just started would not ask about Continue in time."""
@@ -164,9 +163,9 @@ def play(text: str, until_ms: int | None = None) -> Evening:
     scenario = resolve(parse_scenario(text), 0)
 
     def count_held_rolls(_now_ms: int) -> None:
-        for place in (computer.place for computer in run.computers):
-            if isinstance(place, TablePlace) and place.next_game.is_suggested:
-                run.trace.count("held", place.next_game.is_roll_held)
+        for member in (computer.member for computer in run.computers):
+            if member is not None and member.next_game.is_suggested:
+                run.trace.count("held", member.next_game.is_roll_held)
 
     async def simulate() -> TableResult:
         await run.run(until_ms, count_held_rolls)

@@ -81,11 +81,11 @@ from node.group.presence import (
     Consent,
     Decision,
     Fetch,
+    LobbyDescription,
     NextTerms,
     Presence,
     PublicLink,
     Removal,
-    Room,
     SharedAddress,
     SignedRequest,
     Terms,
@@ -442,7 +442,7 @@ def admission() -> list[Golden]:
     host, other = Computer(members[1], ADDRESSES[1]), Computer(members[3], votes=0)
     terms = Terms("Friday", example.params, 1, digest("golden", b"first table"))
     removed = (key_id(members[2].identity),)
-    room = Room(
+    lobby = LobbyDescription(
         terms,
         SEATS,
         (host, other),
@@ -458,7 +458,7 @@ def admission() -> list[Golden]:
     fetch, chunk = Fetch(example.chain_id, 131_072), Chunk(Fetch(example.block, 0), b"a part")
     status = _cluster_status(terms, Entry.of(members[2]))
     presence = Presence(
-        host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (room,),
+        host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (lobby,),
         (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2, 1,
         digest("golden", b"checkpoint"), (fetch,), (chunk,), 1, digest("golden", b"other table"), 1,
         (status,), (digest("golden", b"void table"),),
@@ -488,7 +488,7 @@ def admission() -> list[Golden]:
         "signed-table": example.table.record,
         "computer": host,
         "terms": terms,
-        "room": room,
+        "lobby-description": lobby,
         "consent": consent,
         "signed-request": request,
         "answer": answer,

@@ -28,7 +28,8 @@ from node.app.page import OwnerPage
 from node.app.servers import Servers
 from node.control.api import Handled
 from node.errors import NodeEndedError, OperatorError, RemovedError
-from node.group.open_group import Place
+from node.group.driver import Driver
+from node.group.roles.table_member import TableMember
 from node.lifecycle.node import AtHome, Hosting, Joining, Node, NodeOptions
 from node.lifecycle.open_table import MakeRuntime
 from node.recording.log_setup import LOG_FILE, handling
@@ -104,10 +105,16 @@ class Computer:
         return None if self._app is None else self._app.page.shown.feed
 
     @property
-    def place(self) -> Place | None:
-        """The node's lobby or table, for checks. It is None once the node has its next table."""
-        place = None if self._app is None else self._app.node.current_place
-        return place if place is not None and place.next_table is None else None
+    def driver(self) -> Driver | None:
+        """The driver of the node's lobby or table, for checks. It is None once the node moves."""
+        driver = None if self._app is None else self._app.node.current_driver
+        return driver if driver is not None and driver.next_table is None else None
+
+    @property
+    def member(self) -> TableMember | None:
+        """The node's role at its table, for checks. It is None in a lobby, or without `driver`."""
+        role = None if self.driver is None else self.driver.group.role
+        return role if isinstance(role, TableMember) else None
 
     async def call(self, request: Handled[Any, Reply]) -> Reply:
         """Make an API request as the player's page does. Raises `OperatorError` if refused."""

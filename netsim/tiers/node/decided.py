@@ -90,8 +90,12 @@ class DecisionWatch:
             self._since.clear()
         with decisions.deciding(press.decides):
             yield
-        place = self._computer.place
-        if press.button == "cancel" and place is not None and place.agreement.has_agreed:
+        driver = self._computer.driver
+        if (
+            press.button == "cancel"
+            and driver is not None
+            and driver.situation.agreement.has_agreed
+        ):
             decisions.fail("still agrees to a table after the click on Cancel")
 
     def see_first_screen(self, screen: AppState) -> None:

@@ -10,8 +10,10 @@ from netsim.checkers.invariants import InvariantViolationError
 from netsim.model.virtual_sockets import HOST
 from netsim.tiers.node.party import Party
 from node.group import peers
+from node.group.driver import Driver
+from node.group.next_table.effects import Effect, LogTransition
+from node.group.next_table.states import Moved
 from node.group.presence import Presence, parse_presence, presence_frame
-from node.group.table_place import TablePlace
 from node.replica.genesis import Descriptor, chain_id_of
 from node.results.evidence import ResultEvidence
 from node.results.result_exchange import ResultExchange
@@ -34,7 +36,7 @@ class GroupMessages:
     @contextmanager
     def installed(self) -> Iterator[None]:
         """Read the messages within this context."""
-        supplied, move_to = ResultExchange.supplied, TablePlace._move_to  # noqa: SLF001
+        supplied, perform = ResultExchange.supplied, Driver._perform  # noqa: SLF001
 
         def encode_presence(presence: Presence) -> bytes:
             if self._computers[HOST.get()].is_running:
@@ -46,9 +48,11 @@ class GroupMessages:
             self._note_voided(HOST.get(), presence)
             return presence
 
-        def move(place: TablePlace, table: Table) -> None:
-            self._check_move(self._tables.hosts.numbers[place.group.identity], table)
-            move_to(place, table)
+        def watch_moves(driver: Driver, effect: Effect) -> None:
+            match effect:
+                case LogTransition(new=Moved(table)) if driver.situation.facts.is_at_table:
+                    self._check_move(self._tables.hosts.numbers[driver.group.identity], table)
+            perform(driver, effect)
 
         def supply(exchange: ResultExchange, peer: bytes) -> list[Result]:
             host, results = HOST.get(), supplied(exchange, peer)
@@ -61,7 +65,7 @@ class GroupMessages:
         with (
             patch.object(peers, "presence_frame", encode_presence),
             patch.object(peers, "parse_presence", decode_presence),
-            patch.object(TablePlace, "_move_to", move),
+            patch.object(Driver, "_perform", watch_moves),
             patch.object(ResultExchange, "supplied", supply),
         ):
             yield
@@ -78,8 +82,8 @@ class GroupMessages:
                 self._tables.note_signature(host, signed.descriptor)
 
     def _note_voided(self, host: int, presence: Presence) -> None:
-        place, key = self._computers[host].place, presence.sender.identity
-        if presence.voided and isinstance(place, TablePlace) and place.knows(key):
+        member, key = self._computers[host].member, presence.sender.identity
+        if presence.voided and member is not None and member.driver.group.knows(key):
             for chain_id in presence.voided:
                 told = host, self._tables.hosts.numbers[key], chain_id
                 self._told_ms.setdefault(told, self._tables.now_ms())

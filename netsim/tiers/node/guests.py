@@ -24,9 +24,8 @@ from netsim.tiers.node.tables import ObservedTable
 from node.game.operations import Sit
 from node.game.params import JoinRule
 from node.game.registry import valid_rules
-from node.group.desk import WAITING_MAX
-from node.group.request_queue import Pool
-from node.group.table_place import TablePlace
+from node.group.admission.policy import WAITING_MAX
+from node.group.admission.request_queue import Pool
 from node.replica.membership import MEMBER_OPERATIONS
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
@@ -209,10 +208,10 @@ class PhoneGuest:
         """Return the id of the game that the guest can play through a guest server, or b""."""
         party, index = self._party, host_at(parse_address(address).host)
         computer, is_cut = party.computers[index], {self.host, index} in map(set, party.cuts())
-        runtime, place = computer.runtime, computer.place
+        runtime, member = computer.runtime, computer.member
         if is_cut or computer.process.blocked_until_us or runtime is None:
             return b""
-        is_serving = isinstance(place, TablePlace) and place.is_live and place.group.serves_phones
+        is_serving = member is not None and member.is_live and member.driver.group.serves_phones
         is_member = any(
             m.identity == self.identity for m in runtime.replica.final.membership.guests()
         )
@@ -357,11 +356,11 @@ async def crash_gate(party: Party, player: Player, seconds: float, rng: random.R
 async def _watch_request(computer: Computer, phone: Phone, key: str) -> None:
     """Check that the player is asked for as long as a phone waits on its first socket."""
     await phone.join_status.wait_for(lambda status: status == "waiting")
-    place, unlisted_looks = computer.place, 0
-    if place is None or all(each.key != key for each in place.reception.join_requests()):
+    driver, unlisted_looks = computer.driver, 0
+    if driver is None or all(each.key != key for each in driver.requests.pending()):
         return
-    while computer.place is place and phone.join_status.value == "waiting":
-        listed = [each.key for each in place.reception.join_requests()]
+    while computer.driver is driver and phone.join_status.value == "waiting":
+        listed = [each.key for each in driver.requests.pending()]
         is_full = len(listed) >= WAITING_MAX[Pool.UNINVITED_PHONES]
         if is_full or phone.browser.sockets_ended or (phone.document and phone.view["ended"]):
             return

@@ -22,7 +22,6 @@ from netsim.tiers.node.server import GAMES_KEPT
 from netsim.tiers.node.tables import ObservedTable
 from node.control.requests import GetStandings
 from node.errors import OperatorError
-from node.group.table_place import TablePlace
 from node.results.report import UNCOUNTED, StandingsReport
 from node.runtime.runtime import ProtocolRuntime
 from node.web.api.requests import GetReport
@@ -155,9 +154,9 @@ class Recovery:
     def _knows(self, player: Player, other: Player) -> bool:
         """Return True if `other` is approved, or was in the last company (PROTOCOL 15.1)."""
         computer, tables = player.computer, self._tables
-        if computer.place is None or computer.runtime is None:
+        if computer.driver is None or computer.runtime is None:
             return True  # It is between two tables, and a later call will tell.
-        roster, current = computer.place.group.roster, tables.of(computer.runtime)
+        roster, current = computer.driver.group.roster, tables.of(computer.runtime)
         approved = (tables.hosts.numbers.get(entry.identity) for entry in roster.entries)
         earlier = (table.visitors for table in tables if table is not current)
         shared = [hosts for hosts in earlier if computer.index in hosts and len(hosts) > 1]
@@ -255,8 +254,8 @@ class Recovery:
 
     def _can_reopen(self, player: Player, heights: Mapping[ObservedTable, int]) -> bool:
         """Return True if the player can continue a match that is finished at a counted height."""
-        place, runtime = player.computer.place, player.computer.runtime
-        if not (runtime and isinstance(place, TablePlace) and place.next_game.dealers):
+        member, runtime = player.computer.member, player.computer.runtime
+        if not (runtime and member and member.next_game.dealers):
             return False
         ended = (each for each in heights if each.has_ended and heights[each] == len(each.blocks))
         return any(each.has_podium and each.game == self._tables.of(runtime).game for each in ended)

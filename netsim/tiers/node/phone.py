@@ -15,8 +15,8 @@ import trio
 
 from netsim.tiers.node.browser import Browser, Json, LiveSocket
 from netsim.tiers.node.live_protocol import RefusedError, next_document
-from node.group.auto_start import tap_digest
-from node.group.credentials import pass_digest
+from node.group.admission.credentials import pass_digest
+from node.group.autopilot.phone_start import tap_digest
 from node.replica.genesis import Join
 from node.replica.mempool import AnyOperation, sign_action
 from node.storage.keystore import Keys

@@ -50,7 +50,7 @@ from netsim.tiers.table_run import TableRun
 from node.game.params import GameParams, JoinRule
 from node.game.receipts import BlockResult
 from node.game.registry import valid_rules
-from node.group.desk import verified_applicant
+from node.group.admission.policy import verified_applicant
 from node.group.signature_store import load_void_signatures
 from node.replica.effects import BlockExecuted, DiceRevealed, PeerId, ReplicaEffect
 from node.replica.genesis import Descriptor, chain_id_of

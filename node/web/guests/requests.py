@@ -7,9 +7,9 @@ from msgspec.structs import replace
 
 from node.control.api import Callers, Request, Routes
 from node.errors import ErrorCode, OperatorError
-from node.group.desk import Held, NameTaken, verified_applicant
-from node.group.open_group import Place
-from node.group.request_queue import Standing
+from node.group.admission.policy import Held, NameTaken, verified_applicant
+from node.group.admission.request_queue import Standing
+from node.group.driver import Driver
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
 from node.replica.membership import JOIN_BYTES_MAX
 from node.texts import Text, Wording, as_clause, text_of
@@ -46,15 +46,15 @@ class JoinAsGuest(LiveRequest, frozen=True, tag="join"):
     new_seat: bool = False
 
     async def handle(self, caller: Guest) -> JoinReply:
-        reply = self._ask(await caller.node.place(), caller)
+        reply = self._ask(await caller.node.driver(), caller)
         if reply.held:  # Renewals would count the same wait again and again.
             _count_refusal(caller, reply.held)
         return reply
 
     def renew(self, caller: Guest) -> JoinReply | None:
         """Repeat the request, and return its result, or None while the node changes tables."""
-        place = caller.node.current_place
-        return None if place is None else self._ask(place, caller)
+        driver = caller.node.current_driver
+        return None if driver is None else self._ask(driver, caller)
 
     def signer(self) -> bytes:
         """Return the key of a valid request, or else `b""`. `chain` must have been checked."""
@@ -63,16 +63,16 @@ class JoinAsGuest(LiveRequest, frozen=True, tag="join"):
         applicant = verified_applicant(self.envelope, bytes.fromhex(self.chain))
         return b"" if isinstance(applicant, str) else applicant.identity
 
-    def _ask(self, place: Place, caller: Guest) -> JoinReply:
-        venue = place.venue() if place.next_table is None else None
-        if venue is None or venue.chain_id.hex() != self.chain:
+    def _ask(self, driver: Driver, caller: Guest) -> JoinReply:
+        facts = driver.group.admission_facts() if driver.next_table is None else None
+        if facts is None or facts.chain_id.hex() != self.chain:
             return JoinReply("moved")
         if caller.has_seat:  # It could otherwise ask for new keys under its seat's address.
             return JoinReply("done")
         secret = b""
         with suppress(ValueError):
             secret = bytes.fromhex(self.invite)
-        outcome = place.reception.receive_phone(
+        outcome = driver.requests.receive_phone(
             self.envelope, caller.address, secret, withdraws=self.withdraw, new_seat=self.new_seat
         )
         if isinstance(outcome, NameTaken):
@@ -86,7 +86,7 @@ class JoinAsGuest(LiveRequest, frozen=True, tag="join"):
         if isinstance(outcome, Wording):
             _count_refusal(caller, outcome)
             return JoinReply("refused", as_clause(outcome), text=text_of(outcome))
-        is_seated = venue.seats and outcome.standing(venue.roster) != Standing.UNINVITED
+        is_seated = facts.seats and outcome.standing(facts.roster) != Standing.UNINVITED
         return JoinReply("seated" if is_seated else "waiting")
 
 
@@ -138,9 +138,9 @@ class TapStart(LiveRequest, frozen=True, tag="start"):
     proof: bytes
 
     async def handle(self, caller: Guest) -> PhoneStart:
-        if (place := caller.node.current_place) is None:
+        if (driver := caller.node.current_driver) is None:
             raise OperatorError(Text("offer_changed"))
-        return place.tap_start(self.start, self.proof[:KEY_BYTES], self.proof[KEY_BYTES:])
+        return driver.tap_start(self.start, self.proof[:KEY_BYTES], self.proof[KEY_BYTES:])
 
 
 @ROUTES.add("GET /service", callers=Callers.GUESTS)

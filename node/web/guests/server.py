@@ -28,7 +28,8 @@ from consensus.crypto.signing import SIGNATURE_BYTES
 from node.control.api import Callers, Route, operation_rate
 from node.errors import ErrorCode, OperatorError
 from node.game.params import GUESTS_MAX
-from node.group.credentials import SeatPass
+from node.group.admission.credentials import SeatPass
+from node.group.admission.policy import is_seated
 from node.group.open_group import OpenGroup
 from node.lifecycle.node import Hosting, Joining
 from node.lifecycle.open_table import OpenTable
@@ -140,7 +141,7 @@ class Guest(Visitor, frozen=True, kw_only=True):
 
 
 class GuestServer(BaseServer):
-    """Shows the table to the guests whom the `Desk` admits, and forwards their actions.
+    """Shows the table to the guests whom the `Admission` admits, and forwards their actions.
 
     It serves them until the node returns to the app's Home screen.
 
@@ -219,7 +220,7 @@ class GuestServer(BaseServer):
                 address without a site, no port is available, or a file cannot be written.
         """
         group = self._group
-        await self._node.stage.wait_for(lambda _: group.place)  # It has the internet settings.
+        await self._node.stage.wait_for(lambda _: group.role)  # It has the internet settings.
         if group.internet is None or not group.internet.relay_only:
             async with self._opening:
                 host = self._lan_host()
@@ -430,20 +431,26 @@ class GuestServer(BaseServer):
         membership, seat_pass = self._membership, _pass_of(request)
         if membership is None or seat_pass is None:
             return ""
-        return seat_pass.key.hex() if self._group.desk.proves_seat(membership, seat_pass) else ""
+        return (
+            seat_pass.key.hex() if self._group.admission.proves_seat(membership, seat_pass) else ""
+        )
 
     def is_seated(self, key: bytes) -> bool:
         """Return True if the phone with this key has a seat at the table."""
         membership = self._membership
-        return membership is not None and self._group.desk.is_seated(membership, key)
+        return membership is not None and is_seated(membership, key)
 
     def _ask_desk(self, request: HttpRequest) -> bool:
-        """Return the desk's verdict on a request from outside, or False if its address is gone."""
+        """Return the verdict on a request from outside, or False if its address is gone."""
         group = self._group
-        if group.place is None or f"https://{request.server_address}" != group.public_url:
+        if group.role is None or f"https://{request.server_address}" != group.public_url:
             return False
-        return group.desk.admits_outsider(
-            group.place.venue(), group.roster, group.codes(), _secret_of(request), _pass_of(request)
+        return group.admission.admits_outsider(
+            group.admission_facts(),
+            group.roster,
+            group.codes(),
+            _secret_of(request),
+            _pass_of(request),
         )
 
     @override

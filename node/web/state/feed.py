@@ -500,9 +500,9 @@ class TableFeed:
     @property
     def site_link(self) -> str:
         """The https link with which phones reach this node, or "" if they cannot use a site."""
-        if (table := self.node.table) is None or table.place.group.roster.declines_phones:
+        if (table := self.node.table) is None or table.group.roster.declines_phones:
             return ""
-        group = table.place.group
+        group = table.group
         if group.public_url and self.guest_address:
             return ""
         return group.remote_link
@@ -716,7 +716,7 @@ class TableFeed:
             "guest_networks": {} if self.public_url else self.guest_networks,
             "guest_invite": self.guest_invite,
             "site_link": self.site_link,
-            "internet_notice": internet_notice(table.place.internet, is_host=False),
+            "internet_notice": internet_notice(table.group.internet, is_host=False),
             "warnings": self.node.notices.warnings,
             "copy_warning": self.node.notices.copy_warning,
         })  # fmt: skip

@@ -7,7 +7,7 @@ from msgspec import Meta
 
 from node.control.api import Request
 from node.errors import ErrorCode
-from node.group.desk import NameTaken
+from node.group.admission.policy import NameTaken
 from node.texts import Text, Wording
 from node.web.state.app_state import AppState
 

@@ -32,11 +32,11 @@ def service_status(table: OpenTable) -> ServiceStatus:
     membership = table.runtime.replica.final.membership
     if membership.has_ended and not membership.lacks_validators:
         return "ended"
-    if table.place.is_live:
+    if table.member.is_live:
         return "playing"
     shortfall, offline = absent_validators(table.runtime)
     is_minority = 2 * len(offline) > len(membership.validator_slots)
-    is_left_behind = is_minority or table.runtime.halted or table.place.offer
+    is_left_behind = is_minority or table.runtime.halted or table.member.offer
     return "waiting" if shortfall and not is_left_behind else "cut_off"
 
 

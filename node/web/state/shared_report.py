@@ -33,8 +33,8 @@ class SharedReport:
         async with self._lock:
             basis = (
                 runtime.table.chain_id,
-                table.place.group.results.labels,
-                table.place.is_disputed,
+                table.group.results.labels,
+                table.member.is_disputed,
             )
             is_current = self._basis == basis and self._height >= height
             if self._report and is_current and trio.current_time() < self._expires_at:

@@ -6,7 +6,7 @@ from netsim.runner.simulate import simulate
 from netsim.scenario.parse import parse_scenario
 from netsim.scenario.sources import load_scenario
 from netsim.tiers.outcome import Outcome
-from node.group import unattended
+from node.group.autopilot import abandonment
 
 pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 
@@ -29,7 +29,7 @@ def test_server_ends_an_abandoned_game_and_starts_the_next_for_a_later_visitor(s
 def test_server_that_keeps_an_abandoned_game_running_is_reported(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(unattended, "EMPTY_MS", 600_000)
+    monkeypatch.setattr(abandonment, "EMPTY_MS", 600_000)
     lost = 'fault = [{kind = "lost-guest", at = "20s"}]\nliveness.within = "70s"'
     [violation] = run(f'duration = "20s"\nnodes.count = 1\n{SERVERS}{lost}', seed).violations
     assert violation.text.startswith("server: the game at table 1 goes on without any player")

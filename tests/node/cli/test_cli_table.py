@@ -17,7 +17,7 @@ import trio
 from node.cli.main import run_command
 from node.game.params import decode_params
 from node.game.registry import CHECKING_EDGES
-from node.group import seating
+from node.group.roles import joiner
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
 from node.replica.genesis import RULES_VERSION
 from node.storage.config import DataDir
@@ -401,7 +401,7 @@ def test_invalid_command_creates_no_data_dir(
 def test_join_with_unreachable_host_exits_with_1_and_saves_no_table(
     data_dirs: list[Path], capsys: pytest.CaptureFixture[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(seating, "ANSWER_SECONDS", 0)
+    monkeypatch.setattr(joiner, "ANSWER_SECONDS", 0)
     invite = format_invite(Invite(bytes(16), KEY, bytes(16), ("127.0.0.1:9",)))
     assert run_command(["join", invite, "--data", str(data_dirs[1])]) == 1
     (line,) = messages(capsys.readouterr().err).splitlines()

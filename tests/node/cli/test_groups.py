@@ -16,14 +16,17 @@ from node.cli.main import run_command
 from node.cli.options import command_text
 from node.errors import OperatorError
 from node.game.params import GameParams, decode_params, encode_params
-from node.group.lobby import Screen, Situation, stack_notes
+from node.group.next_table.facts import Facts, JoinerFacts
+from node.group.next_table.lobby import Lobby, Screen
+from node.group.next_table.lobby_screen import stack_notes
 from node.group.presence import Computer, Terms
+from node.group.roles.lobby_host import NewTable
 from node.group.roster import Roster
-from node.group.seating import NewTable
 from node.group.stored_tables import store_admitted, store_new_table
 from node.network.address_book import genesis_entries
 from node.replica.genesis import Descriptor
 from node.replica.names import name_key
+from node.results.people import People
 from node.results.result_store import ResultStore, Source
 from node.results.stored_games import delete_table, find_group, list_games
 from node.results.summary import PlayerResult, Result, Status, Summary
@@ -241,8 +244,12 @@ def test_joiner_compares_the_opening_stacks_with_its_own_results(
         computers=(anna, ben), stacks=((anna.identity, 9_000), (ben.identity, 700)),
     )  # fmt: skip
     stacks = {name_key(name): stack for name, stack in known.items()}
-    situation = Situation(own=ben, roster=Roster(), peers={}, present=screen, closing_stacks=stacks)
-    assert "".join(english(stack_notes(screen, situation))) == notice
+    facts = Facts(
+        now_ms=0, group=b"", own=ben, roster=Roster(), people=People(), links=(),
+        known_name=lambda _: "", role=JoinerFacts(inviter=anna.identity),
+    )  # fmt: skip
+    lobby = Lobby(facts=facts, peers={}, present=screen, closing_stacks=stacks)
+    assert "".join(english(stack_notes(lobby, screen))) == notice
 
 
 @pytest.mark.process

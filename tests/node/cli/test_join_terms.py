@@ -10,7 +10,7 @@ from node.game.craps.params import CrapsParams
 from node.game.params import GameParams, encode_params
 from node.game.registry import CRAPS, SICBO, GameChoice, encode_choice, validate_offered_params
 from node.game.sicbo.params import SicboParams
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import NodeOptions
 from tests.node.group.groups import party, together
 

@@ -15,7 +15,7 @@ from node.control.requests import AgreeToLobby, DecideRequest, GetInvite, NextGa
 from node.errors import NoTableError, OperatorError
 from node.game.operations import Roll
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import AtHome, Hosting, Joining, Node, NodeOptions
 from node.lifecycle.open_table import OpenTable
@@ -115,12 +115,12 @@ class Player:
         self, phone: Keys, name: str, secret: bytes = b"", address: str = "192.0.2.7"
     ) -> object:
         """Pass a phone's request to this node, as its guest server does. Return the outcome."""
-        place = await self.node.place()
-        place.group.serve_phones(serves=True)
-        venue = place.venue()
-        assert venue is not None
-        envelope = sign_join(phone, venue.chain_id, Join(member_of(phone, name), guest=1))
-        return place.reception.receive_phone(envelope, address, secret, withdraws=False)
+        driver = await self.node.driver()
+        driver.group.serve_phones(serves=True)
+        facts = driver.group.admission_facts()
+        assert facts is not None
+        envelope = sign_join(phone, facts.chain_id, Join(member_of(phone, name), guest=1))
+        return driver.requests.receive_phone(envelope, address, secret, withdraws=False)
 
 
 class Party:
@@ -169,7 +169,8 @@ async def together(*players: Player, after: str = "") -> TableView:
     names = {player.name for player in players}
 
     def is_linked(view: TableView) -> bool:
-        return view.chain != after and names <= linked_names(view) | {view.own.name}
+        linked = linked_names(view).difference(view.offline)
+        return view.chain != after and names <= linked | {view.own.name}
 
     views = [await player.view(is_linked) for player in players]
     assert len({view.chain for view in views}) == 1
@@ -218,7 +219,7 @@ async def party(root: Path) -> AsyncIterator[Party]:
             nursery.cancel_scope.cancel()
 
 
-async def open_place(group: Party, *, has_started: bool = False) -> tuple[Player, Invite]:
+async def open_lobby_or_table(group: Party, *, has_started: bool = False) -> tuple[Player, Invite]:
     ann = await group.player("Ann")
     invite = parse_invite(await ann.host())
     if has_started:
@@ -240,7 +241,7 @@ def table_of(player: Player) -> OpenTable:
 
 
 async def code_of(player: Player) -> bytes:
-    return (await player.node.place()).group.secret
+    return (await player.node.driver()).group.secret
 
 
 def crash_when_storing(player: Player, patch: pytest.MonkeyPatch, *, has_stored: bool) -> None:
@@ -252,4 +253,4 @@ def crash_when_storing(player: Player, patch: pytest.MonkeyPatch, *, has_stored:
         if data_dir == player.data_dir:
             raise OperatorError("the battery is empty")
 
-    patch.setattr("node.group.open_group.store_new_table", store_or_crash)
+    patch.setattr("node.group.driver.store_new_table", store_or_crash)

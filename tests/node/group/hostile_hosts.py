@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from netsim.cluster.genesis import build_signed_table
 from node.game.params import encode_params
-from node.group.presence import Answer, Consent, Room, Terms
+from node.group.presence import Answer, Consent, LobbyDescription, Terms
 from node.lifecycle.node import NodeOptions
 from node.network.address_book import AddressEntry, genesis_entries
 from node.network.invite import Invite, format_invite
@@ -44,13 +44,13 @@ class Host:
         self.peer = await self._peers.receive()
         self.joiner = (await self.peer.hear(lambda presence: presence.requests)).sender
 
-    def room(self, **changes: object) -> Room:
+    def room(self, **changes: object) -> LobbyDescription:
         computers, stacks = (self.peer.own, self.joiner), (PARAMS.buy_in,) * 2
-        return replace(Room(TERMS, 2, computers, stacks, ("Mal", "Bob")), **changes)
+        return replace(LobbyDescription(TERMS, 2, computers, stacks, ("Mal", "Bob")), **changes)
 
     async def draft(self) -> Descriptor:
         """Show Bob the lobby, and return the descriptor that he expects."""
-        await self.peer.send(room=(self.room(),))
+        await self.peer.send(hosted=(self.room(),))
         (consent,) = (await self.peer.hear(lambda presence: presence.consent)).consent
         members, nonces = (
             (self.peer.own.member, self.joiner.member),
@@ -61,7 +61,9 @@ class Host:
         )
 
     async def offer(self, draft: Descriptor) -> None:
-        await self.peer.send(room=(self.room(),), consent=(Consent(TERMS, NONCE, draft=(draft,)),))
+        await self.peer.send(
+            hosted=(self.room(),), consent=(Consent(TERMS, NONCE, draft=(draft,)),)
+        )
 
     async def signed_table(self) -> Table:
         """Get Bob's signature, and return the table without telling him."""
@@ -75,7 +77,7 @@ class Host:
 
     async def wait_until_handled(self, **fields: Any) -> None:
         """Send a presence, and wait until Bob has acted on it."""
-        await self.peer.send(room=(self.room(seats=9),), **fields)
+        await self.peer.send(hosted=(self.room(seats=9),), **fields)
         await self.bob.lobby(lambda lobby: lobby.seats == 9)
 
     async def error(self) -> str:

@@ -10,10 +10,10 @@ from consensus.crypto.signing import key_id
 from node.control.requests import AgreeToLobby, DecideRequest, RemovePlayer, StartGame
 from node.errors import OperatorError
 from node.game.params import JoinRule, encode_params
-from node.group.desk import WAITING_MAX
+from node.group.admission.policy import WAITING_MAX
+from node.group.admission.request_queue import Pool
 from node.group.notices import WARNINGS_MAX
 from node.group.presence import Consent, Presence, SignedRequest, parse_presence
-from node.group.request_queue import Pool
 from node.group.roster import Entry
 from node.lifecycle.node import NodeOptions
 from node.network.frames import ServiceFrame
@@ -24,7 +24,15 @@ from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_accept, sign_join
 from tests.english import english
 from tests.harness.ports import occupy
-from tests.node.group.groups import PARAMS, PLAN, Player, open_place, party, start, together
+from tests.node.group.groups import (
+    PARAMS,
+    PLAN,
+    Player,
+    open_lobby_or_table,
+    party,
+    start,
+    together,
+)
 from tests.node.group.lobbies import KEYS, RawPeer, visit
 from tests.node.nodes import until
 from transport.endpoint import NON_MEMBER_LINKS_MAX
@@ -35,7 +43,7 @@ at_each_place = pytest.mark.parametrize("has_started", [False, True], ids=["lobb
 
 
 async def waiting(player: Player) -> list[str]:
-    return [request.name for request in (await player.node.place()).reception.join_requests()]
+    return [request.name for request in (await player.node.driver()).requests.pending()]
 
 
 def assert_has_seen_nothing(peer: RawPeer, removed: tuple[bytes, ...] = ()) -> None:
@@ -50,7 +58,7 @@ def assert_has_seen_nothing(peer: RawPeer, removed: tuple[bytes, ...] = ()) -> N
 @at_each_place
 async def test_stranger_sees_nothing_and_keeps_no_link(tmp_path: Path, has_started: bool) -> None:
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group, has_started=has_started)
+        ann, invite = await open_lobby_or_table(group, has_started=has_started)
         idle = await visit(group.nursery, invite, "Idle")
         await idle.send()
         for secret in (b"", b"x" * 16):
@@ -66,7 +74,7 @@ async def test_stranger_sees_nothing_and_keeps_no_link(tmp_path: Path, has_start
 @at_each_place
 async def test_stranger_cannot_claim_to_see_a_copy(tmp_path: Path, has_started: bool) -> None:
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group, has_started=has_started)
+        ann, invite = await open_lobby_or_table(group, has_started=has_started)
         mal = await visit(group.nursery, invite, "Mal")
         await mal.send(requests=(mal.request(invite),), secret=invite.secret, sees_copy=1)
         await mal.hear(lambda presence: presence.answer)
@@ -77,18 +85,18 @@ async def test_known_computer_that_claims_to_see_a_copy_only_causes_a_warning_in
     tmp_path: Path,
 ) -> None:
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group, has_started=True)
+        ann, invite = await open_lobby_or_table(group, has_started=True)
         mal, opened, keys = await visit(group.nursery, invite, "Mal"), ann.node.group, ann.node.keys
         assert opened is not None
         opened.set_roster(opened.roster.approve([Entry(mal.own.identity, "Mal")]))
-        place = await ann.node.place()
+        driver = await ann.node.driver()
         await mal.send(sees_copy=1)
-        await place.stepped.wait_for(
+        await driver.stepped.wait_for(
             lambda _: "Mal's computer" in english(ann.node.notices.copy_warning)
         )
         await mal.send()
-        await place.stepped.wait_for(lambda _: not ann.node.notices.warnings)
-        assert (ann.node.keys, await ann.node.place()) == (keys, place)
+        await driver.stepped.wait_for(lambda _: not ann.node.notices.warnings)
+        assert (ann.node.keys, await ann.node.driver()) == (keys, driver)
 
 
 @at_each_place
@@ -96,7 +104,7 @@ async def test_invite_holder_with_copied_keys_hides_no_warning_and_blames_no_pla
     tmp_path: Path, has_started: bool
 ) -> None:
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group, has_started=has_started)
+        ann, invite = await open_lobby_or_table(group, has_started=has_started)
         ann.node.notices.warn("real")
         for name in ("Ann", *(f"p{number}" for number in range(WARNINGS_MAX))):
             for program in (b"first", b"second", b"first"):
@@ -112,8 +120,8 @@ async def test_removed_key_and_strangers_keep_no_invited_computer_out(
     tmp_path: Path, has_started: bool
 ) -> None:
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group, has_started=has_started)
-        opened = (await ann.node.place()).group
+        ann, invite = await open_lobby_or_table(group, has_started=has_started)
+        opened = (await ann.node.driver()).group
         opened.set_roster(opened.roster.remove([Entry(KEYS[1].identity.public_key, "Mal")]))
         for number in range(NON_MEMBER_LINKS_MAX):
             peer = await visit(group.nursery, invite, f"p{number}", None if number else KEYS[1])
@@ -129,7 +137,7 @@ async def test_removed_key_and_strangers_keep_no_invited_computer_out(
 @at_each_place
 async def test_computer_can_ask_only_for_itself(tmp_path: Path, has_started: bool) -> None:
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group, has_started=has_started)
+        ann, invite = await open_lobby_or_table(group, has_started=has_started)
         for number in range(5):
             peer = await visit(group.nursery, invite, f"Mal {number}")
             request, reason = (
@@ -151,10 +159,10 @@ async def test_nearby_player_sees_nothing_until_approved_and_cannot_claim_an_inv
     tmp_path: Path, has_started: bool
 ) -> None:
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group, has_started=has_started)
-        place = await ann.node.place()
-        place.reception.open_to_nearby()
-        found = place.advertisement("Friday", invite.addresses[0])
+        ann, invite = await open_lobby_or_table(group, has_started=has_started)
+        driver = await ann.node.driver()
+        driver.requests.open_to_nearby()
+        found = driver.requests.advertisement("Friday", invite.addresses[0])
         assert found is not None
         assert (found.require_invite().secret, found.has_started) == (b"", has_started)
         old, new = [await visit(group.nursery, invite, "Bob") for _ in range(2)]
@@ -164,20 +172,20 @@ async def test_nearby_player_sees_nothing_until_approved_and_cannot_claim_an_inv
             )
             assert_has_seen_nothing(peer)
         await old.link.aclose()
-        (request,) = place.reception.join_requests()
+        (request,) = driver.requests.pending()
         assert request.uninvited
         await ann.control.call(DecideRequest(request.id, "approve"))
-        await new.hear(lambda seen: seen.answer[0].members if has_started else seen.room)
+        await new.hear(lambda seen: seen.answer[0].members if has_started else seen.hosted)
 
 
 @at_each_place
 async def test_flood_of_nearby_links_changes_no_list_and_keeps_nobody_out(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_started: bool
 ) -> None:
-    monkeypatch.setattr("node.group.reception.LINGER_MS", 600_000)
+    monkeypatch.setattr("node.group.join_requests.LINGER_MS", 600_000)
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group, has_started=has_started)
-        (await ann.node.place()).reception.open_to_nearby()
+        ann, invite = await open_lobby_or_table(group, has_started=has_started)
+        (await ann.node.driver()).requests.open_to_nearby()
         limit = WAITING_MAX[Pool.UNINVITED_COMPUTERS]
         for number in range(limit + 3):
             peer = await visit(group.nursery, invite, f"p{number}")
@@ -191,8 +199,8 @@ async def test_flood_of_nearby_links_changes_no_list_and_keeps_nobody_out(
 
 async def test_table_starts_while_an_applicant_floods_it_with_presences(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
-        (ann, invite), bob = await open_place(group), await group.player("Bob")
-        (await ann.node.place()).reception.open_to_nearby()
+        (ann, invite), bob = await open_lobby_or_table(group), await group.player("Bob")
+        (await ann.node.driver()).requests.open_to_nearby()
         mal = await visit(group.nursery, invite, "Mal")
         request = mal.request(invite)
         for _ in range(200):
@@ -210,8 +218,8 @@ async def test_declined_computer_is_told_and_can_ask_again(tmp_path: Path) -> No
         assert "Bob declined your request" in await cy.error()
         with pytest.raises(OperatorError, match="no longer waiting"):
             await ann.control.call(DecideRequest(request.id, "approve"))
-        place = await bob.node.place()
-        await place.stepped.wait_for(lambda _: not place.group.desk.declined)
+        driver = await bob.node.driver()
+        await driver.stepped.wait_for(lambda _: not driver.group.admission.declined)
         cy.join(await ann.link())
         await bob.approve("Cy")
         await cy.node.stage.wait_for(
@@ -230,19 +238,19 @@ async def test_locked_or_closed_table_is_not_advertised_and_tells_applicants_why
         await ann.view(lambda view: view.join_requests)
         await ann.control.submit([SetLocked(1)])
         assert "this table is locked" in await bob.error()
-        assert (await ann.node.place()).advertisement("Friday", "10.0.0.1:1") is None
+        assert (await ann.node.driver()).requests.advertisement("Friday", "10.0.0.1:1") is None
         params = encode_params(replace(PARAMS, join_rule=JoinRule.CLOSED))
         link = await bob.host(replace(PLAN, params=params))
         await start(bob)
         await ann.go_home()
         ann.join(link)
         assert "closed to new players" in await ann.error()
-        assert (await bob.node.place()).advertisement("Friday", "10.0.0.1:1") is None
+        assert (await bob.node.driver()).requests.advertisement("Friday", "10.0.0.1:1") is None
 
 
 async def test_phone_gets_no_member_list_and_a_removed_key_sees_no_table(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group, has_started=True)
+        ann, invite = await open_lobby_or_table(group, has_started=True)
         chain_id = bytes.fromhex((await ann.view()).chain)
         for keys, name, guest in ((KEYS[1], "Gina", 1), (KEYS[2], "Mal", 0)):
             envelope = sign_join(keys, chain_id, Join(member_of(keys, name), guest))
@@ -278,10 +286,10 @@ async def test_joiner_that_signs_wrongly_is_named_and_one_that_stores_nothing_is
     tmp_path: Path, signs: bool
 ) -> None:
     async with party(tmp_path) as group:
-        ann, invite = await open_place(group)
+        ann, invite = await open_lobby_or_table(group)
         mal = await visit(group.nursery, invite, "Mal")
         await mal.ask(invite)
-        consent = Consent((await mal.hear(lambda seen: seen.room)).room[0].terms, b"n" * 16)
+        consent = Consent((await mal.hear(lambda seen: seen.hosted)).hosted[0].terms, b"n" * 16)
         asking = {"requests": (mal.request(invite),), "secret": invite.secret}
         await mal.send(consent=(consent,), **asking)
         await ann.control.call(StartGame())
@@ -327,7 +335,7 @@ async def test_host_is_told_of_a_bad_seat_count_a_busy_port_and_a_failed_write(
 
 async def test_forged_link_with_the_players_own_key_is_no_proof_of_a_copy(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
-        _, invite = await open_place(group)
+        _, invite = await open_lobby_or_table(group)
         ben = await group.player("Ben")
         ben.node.join(ben.config, replace(invite, host=ben.keys.identity.public_key))
         error = await ben.error()

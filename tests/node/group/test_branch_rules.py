@@ -7,11 +7,9 @@ from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, digest, encode
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Sit
-from node.group.branches import Branch, Meeting, may_go_back
-from node.group.downloads import Downloads
-from node.group.move import Move
+from node.group.next_table.branches import Branch, Meeting, may_go_back
+from node.group.next_table.move import Move, OwnGameReader
 from node.group.presence import Chunk, Computer, Fetch, Presence
-from node.group.signatures import Signatures
 from node.proofs.checkpoint import CheckpointProof, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.genesis import MemberKeys, Origin, build_descriptor
@@ -149,8 +147,8 @@ def test_offer_warns_of_a_house_at_a_table_in_between(missed: tuple[Origin, ...]
 def test_founder_adopts_no_checkpoint_that_takes_its_chips(stolen: int) -> None:
     table = ResultTable(2)
     signed, replica = table.signed_table, table.replicas[0]
-    move = Move(signed, Downloads(), lambda: Signatures(identity=b""))
-    move.observe(replica, None)
+    move = Move()
+    move.observe(OwnGameReader(signed).read(replica, None))
     chunk = Chunk(Fetch(b"id", 0), certified(table, robbed(replica.final, stolen)))
     move.hear([Presence(Computer(signed.descriptor.members[1]), checkpoint=b"id", chunk=(chunk,))])
     assert move.checkpoint is not None
@@ -161,8 +159,8 @@ def test_founder_adopts_no_checkpoint_that_takes_its_chips(stolen: int) -> None:
 def test_founder_names_the_sender_of_a_false_checkpoint_and_keeps_its_own() -> None:
     table = ResultTable(2)
     signed, replica = table.signed_table, table.replicas[0]
-    move = Move(signed, Downloads(), lambda: Signatures(identity=b""))
-    move.observe(replica, None)
+    move = Move()
+    move.observe(OwnGameReader(signed).read(replica, None))
     her, other = replica.final.membership.members
     planted = replace(her, first_keys=(replace(her.keys, dealing_key=KEYS["X"]),))
     chunk = Chunk(Fetch(b"id", 0), certified(table, with_members(replica.final, planted, other)))

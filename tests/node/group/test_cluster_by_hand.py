@@ -7,10 +7,10 @@ from msgspec.structs import replace
 
 from node.control.requests import NextGame
 from node.game.params import encode_params
-from node.group.auto_start import tap_digest
+from node.group.autopilot.phone_start import tap_digest
+from node.group.autopilot.settings import Unattended
 from node.group.presence import Terms
-from node.group.seating import NewTable
-from node.group.unattended import Unattended
+from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import NodeOptions
 from node.network.public_url import PublicOptions
 from node.replica.membership import EndGame
@@ -62,7 +62,7 @@ async def end_game(node: Player) -> str:
 async def test_two_nodes_start_the_next_game_and_the_others_cannot_lead_them_back(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.auto_start.COUNTDOWN_MS", 0)
+    monkeypatch.setattr("node.group.autopilot.phone_start.COUNTDOWN_MS", 0)
     async with party(tmp_path) as group:
         nodes = await start_cluster(group)
         staying, lost, first = nodes[:2], nodes[2:], (await nodes[0].view()).chain
@@ -74,14 +74,14 @@ async def test_two_nodes_start_the_next_game_and_the_others_cannot_lead_them_bac
         continued = await voting_together(*staying, after=first)
         start = await end_game(nodes[0])
         signature = PHONE.sign_link(tap_digest(start))
-        table_of(nodes[0]).place.tap_start(start, PHONE.identity.public_key, signature)
+        table_of(nodes[0]).driver.tap_start(start, PHONE.identity.public_key, signature)
         second = await voting_together(*staying, after=continued)
         for node in staying:
             assert node.data_dir.table_ids() == [bytes.fromhex(second)]
 
         # With either of the two, the lost nodes would have a quorum at the deleted table.
         await end_game(nodes[0])
-        monkeypatch.setattr("node.group.auto_start.COUNTDOWN_MS", 5_000)
+        monkeypatch.setattr("node.group.autopilot.phone_start.COUNTDOWN_MS", 5_000)
         for node in lost:
             node.node.resume(node.config, load_table(node.data_dir.require_current().table))
         for node in staying:

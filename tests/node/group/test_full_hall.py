@@ -14,9 +14,9 @@ from node.control.requests import GetStandings, NextGame
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Ready, Roll, Sit
 from node.game.params import GUESTS_MAX, encode_params
-from node.group.desk import HALL_ARRIVALS_MAX
-from node.group.request_queue import DeskRequest
-from node.group.seating import NewTable
+from node.group.admission.policy import HALL_ARRIVALS_MAX
+from node.group.admission.request_queue import PendingRequest
+from node.group.roles.lobby_host import NewTable
 from node.proofs.audit import chain_of_store
 from node.proofs.lineage import Lineage
 from node.proofs.prover import Prover
@@ -46,26 +46,26 @@ class Phones:
 
     async def ask(self, number: int) -> None:
         """Ask for a seat, and expect no refusal."""
-        place, key = await self._host.node.place(), self._keys[number]
-        venue, public = place.venue(), key.public_key
-        assert venue is not None
+        driver, key = await self._host.node.driver(), self._keys[number]
+        facts, public = driver.group.admission_facts(), key.public_key
+        assert facts is not None
         member = MemberKeys(public, public, public, chr(0x20000 + number) * 24)
-        join = sign_envelope(key, Domain.JOIN, venue.chain_id, encode(Join(member, guest=1)))
+        join = sign_envelope(key, Domain.JOIN, facts.chain_id, encode(Join(member, guest=1)))
         address = f"10.0.{number // 1_000}.{number % 100}"
-        outcome = place.reception.receive_phone(join, address, place.group.secret, withdraws=False)
-        assert isinstance(outcome, DeskRequest), outcome
+        outcome = driver.requests.receive_phone(join, address, driver.group.secret, withdraws=False)
+        assert isinstance(outcome, PendingRequest), outcome
 
     async def seat(self) -> None:
         """Seat all phones. Each asks once, and must find a place in the queue."""
-        runtime, desk = table_of(self._host).runtime, table_of(self._host).place.group.desk
+        runtime, admission = table_of(self._host).runtime, table_of(self._host).group.admission
         for first in range(0, len(self._keys), HALL_ARRIVALS_MAX):
             numbers = range(first, min(first + HALL_ARRIVALS_MAX, len(self._keys)))
             for number in numbers:
                 await self.ask(number)
             while runtime.replica.final.membership.guest_count < numbers.stop:
                 await runtime.members_changed.changed.wait()
-            table_of(self._host).place.step()
-            assert not desk.waiting
+            table_of(self._host).driver.step()
+            assert not admission.waiting
 
     async def tap(self, seq: int, operations: Sequence[Operation]) -> None:
         """Send one action for each phone, and expect no refusal."""
@@ -134,7 +134,7 @@ async def test_full_hall_plays_restarts_takes_a_late_computer_and_plays_again(
         await bob.agree()
         await together(ann, bob, after=ended)
         for player in ann, bob:
-            result = table_of(player).place.group.results.verified(bytes.fromhex(ended))
+            result = table_of(player).group.results.verified(bytes.fromhex(ended))
             assert result is not None
             assert (len(result.summary.players), bool(result.evidence)) == (2 + GUESTS_MAX, True)
         report = await bob.control.call(GetStandings())

@@ -20,8 +20,8 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Sit
 from node.game.params import encode_params
 from node.game.registry import valid_rules
-from node.group.seating import NewTable
-from node.group.table_place import ALONE_SECONDS
+from node.group.next_table.situation import ALONE_MS
+from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import NodeOptions
 from node.network.invite import parse_invite
 from node.replica.genesis import MEMBERS_MAX, Join
@@ -113,7 +113,7 @@ async def test_everyone_presses_play_again_at_once(tmp_path: Path) -> None:
 async def test_continue_carries_the_hand_and_play_again_starts_over(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 0)
+    monkeypatch.setattr("node.group.next_table.situation.ALONE_MS", 0)
     async with party(tmp_path) as group:
         ann, bob = await group.player("Ann"), await group.player("Bob")
         params = encode_params(replace(PARAMS, hands=2, max_sessions=1))
@@ -353,7 +353,7 @@ async def test_full_lobby_of_the_app_waits_for_start(tmp_path: Path) -> None:
         for number in range(MEMBERS_MAX - 1):
             (await group.player(f"Mal {number + 20}")).join(link)
         await ann.lobby(lambda lobby: len(lobby.players) == MEMBERS_MAX)
-        (await ann.node.place()).step()
+        (await ann.node.driver()).step()
         assert not (await ann.lobby()).agreement.has_agreed
 
 
@@ -368,7 +368,7 @@ async def test_deleting_a_group_does_not_bring_back_a_link_that_was_reset(tmp_pa
         ann.node.delete_group(ann.node.games(), force=True)
         plan = NewTable(name="Friday", params=encode_params(PARAMS), group=old.group)
         assert parse_invite(await ann.host(plan)).secret != old.secret
-        assert not (await ann.node.place()).knows(bob.keys.identity.public_key)
+        assert not (await ann.node.driver()).group.knows(bob.keys.identity.public_key)
 
 
 @pytest.mark.slow
@@ -376,7 +376,7 @@ async def test_click_that_founds_a_table_at_once_is_in_its_reply(tmp_path: Path)
     async with party(tmp_path) as players:
         (anna,) = await players.table("anna")
         await end_game(anna)
-        await trio.sleep(ALONE_SECONDS)
+        await trio.sleep(ALONE_MS / 1000)
         reply = await anna.control.call(NextGame())
         assert reply.has_agreed
         assert reply.offer

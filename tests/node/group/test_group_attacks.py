@@ -12,10 +12,10 @@ from netsim.cluster.genesis import build_signed_table
 from node.control.api import Caller, Handled
 from node.control.requests import NextGame, RemovePlayer
 from node.game.params import encode_params
+from node.group.next_table.situation import Situation
 from node.group.presence import Answer, Computer, Presence, presence_frame
+from node.group.roles.lobby_host import NewTable
 from node.group.roster import Roster
-from node.group.seating import NewTable
-from node.group.stall_watch import StallWatch
 from node.lifecycle.node import AtHome, NodeOptions
 from node.network.address_book import AddressEntry, genesis_entries
 from node.network.frames import ServiceFrame
@@ -56,7 +56,7 @@ def seat_at(table: Table, computer: Computer) -> Answer:
 
 async def next_lobby(player: Player, buy_in: int = PARAMS.buy_in) -> str:
     """Leave the table, host a lobby of the same group, and return the link."""
-    group, params = table_of(player).place.group.id, encode_params(replace(PARAMS, buy_in=buy_in))
+    group, params = table_of(player).group.id, encode_params(replace(PARAMS, buy_in=buy_in))
     await player.go_home()
     return await player.host(NewTable(name="Friday", params=params, group=group))
 
@@ -75,17 +75,17 @@ async def test_remove_approves_no_device_that_the_removed_player_admitted(
             player.join(await mal.link())
             await mal.approve(player.name)
         await together(mal, *computers)
-        place, replica = table_of(ann).place, table_of(ann).runtime.replica
+        driver, replica = table_of(ann).driver, table_of(ann).runtime.replica
         await until(lambda: len(replica.final.membership.validator_slots) == 2)
-        await until(lambda: len(place.group.peers.heard()) == len(computers))
+        await until(lambda: len(driver.group.peers.heard()) == len(computers))
         await ann.control.call(RemovePlayer("Mal"))
-        place.step()
+        driver.step()
         if has_accomplice:
-            assert not place.next_game.has_agreed
-            assert "Not yet approved by you: Eve." in english(place.next_game.notes)
+            assert not table_of(ann).member.next_game.has_agreed
+            assert "Not yet approved by you: Eve." in english(table_of(ann).member.next_game.notes)
         else:
-            await until(lambda: place.next_table is not None)
-        assert place.group.roster.entries == ()
+            await until(lambda: driver.next_table is not None)
+        assert driver.group.roster.entries == ()
 
 
 async def offer_from_mal(group: Party, ann: Player, mal: Player) -> tuple[RawPeer, Table]:
@@ -121,8 +121,8 @@ async def test_late_answer_moves_nobody_who_has_cancelled_or_removed_its_sender(
         ann, mal = await group.table("Ann", "Mal")
         await end_game(ann, mal)
         await mal.go_home()
-        (peer, table), place = await offer_from_mal(group, ann, mal), table_of(ann).place
-        await ann.control.call(NextGame(shown=place.next_game.shown))
+        (peer, table), driver = await offer_from_mal(group, ann, mal), table_of(ann).driver
+        await ann.control.call(NextGame(shown=table_of(ann).member.next_game.shown))
         hello = await peer.hear(lambda presence: presence.requests)
         answer = seat_at(table, hello.sender)
         if click == "cancel":
@@ -130,9 +130,9 @@ async def test_late_answer_moves_nobody_who_has_cancelled_or_removed_its_sender(
         else:
             await ann.control.call(RemovePlayer("Mal"))
         await peer.send(table=(table.record,), online=("Bob",), answer=(answer,))
-        await until(lambda: any(p.answer for p in place.group.peers.presences().values()))
-        await until(lambda: bool(place.next_table) or not (peer.latest.value or hello).requests)
-        assert place.next_table is None
+        await until(lambda: any(p.answer for p in driver.group.peers.presences().values()))
+        await until(lambda: bool(driver.next_table) or not (peer.latest.value or hello).requests)
+        assert driver.next_table is None
 
 
 @pytest.mark.parametrize("dismissal", [RemovePlayer("Mal"), NextGame(action="cancel")])
@@ -142,7 +142,7 @@ async def test_computer_that_is_known_only_from_the_last_game_is_named_and_can_b
 ) -> None:
     async with party(tmp_path) as group:
         ann, mal = await group.table("Ann", "Mal")
-        table_of(ann).place.group.set_roster(Roster())  # As if others had admitted Mal.
+        table_of(ann).group.set_roster(Roster())  # As if others had admitted Mal.
         await mal.go_home()
         await next_lobby(ann)
         await start(ann)
@@ -189,7 +189,7 @@ async def test_host_cannot_seat_a_joiner_at_a_table_whose_parameters_are_invalid
 async def test_latecomer_at_a_continued_game_gets_its_buy_in_and_not_last_weeks_stack(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 0)
+    monkeypatch.setattr("node.group.next_table.situation.ALONE_MS", 0)
     async with party(tmp_path) as group:
         ann, bob, dee = await group.table("Ann", "Bob", "Dee")
         await bob.go_home()
@@ -276,7 +276,7 @@ async def test_member_gets_a_small_share_of_the_time_for_its_presences(tmp_path:
         link = await dial(address, credentials, invite.group, lambda _: True, Counters())
         group.nursery.start_soon(RawPeer(link, mal.keys, "Mal").run)
         frames = costly_frames(Computer(member_of(mal.keys, "Mal")), 12)
-        presences = opened.place.group.peers.presences
+        presences = opened.group.peers.presences
 
         def has_arrived(serial: int) -> bool:
             return any(each.serial == serial and each.answer for each in presences().values())
@@ -300,7 +300,7 @@ async def test_no_link_leads_back_to_a_table_that_the_player_has_continued(
         new = table_of(bob).runtime.table
         for player in (ann, bob):
             await player.go_home()
-        monkeypatch.setattr(StallWatch, "is_live", True)  # Mal's lie.
+        monkeypatch.setattr(Situation, "is_live", True)  # Mal's lie.
         mal.node.resume(mal.config, old)
         await mal.view()
         ann.join(link)

@@ -14,10 +14,10 @@ from node.errors import OperatorError
 from node.game.operations import CreateSession, Sit
 from node.game.params import BARRED_MAX
 from node.game.receipts import ReceiptCode
-from node.group.desk import ARRIVALS_MAX
+from node.group.admission.policy import ARRIVALS_MAX
+from node.group.admission.request_queue import PendingRequest
 from node.group.presence import Computer, Presence
-from node.group.removals import REPORTS_PER_MEMBER
-from node.group.request_queue import DeskRequest
+from node.group.roles.removals import REPORTS_PER_MEMBER
 from node.replica.genesis import Join
 from node.replica.membership import JOIN_BYTES_MAX, Admit, EndGame, OpenHall, Remove
 from node.replica.mempool import sign_action
@@ -41,8 +41,8 @@ def request_of(host: api.Player, number: int, guest: int = 1) -> bytes:
 
 
 async def ask(host: api.Player, envelope: bytes, *, withdraws: bool = False) -> object:
-    place = await node_of(host).place()
-    return place.reception.receive_phone(envelope, "10.0.0.1", b"", withdraws=withdraws)
+    driver = await node_of(host).driver()
+    return driver.requests.receive_phone(envelope, "10.0.0.1", b"", withdraws=withdraws)
 
 
 async def seat(host: api.Player, number: int) -> None:
@@ -54,7 +54,7 @@ async def scan(host: Player, number: int, code: bytes) -> None:
     """Repeat a phone's request, as its page does, until it has a seat."""
     address = f"192.0.2.{number}"
     while outcome := await host.ask_as_phone(phone(number), f"guest {number}", code, address):
-        assert isinstance(outcome, DeskRequest), outcome
+        assert isinstance(outcome, PendingRequest), outcome
         await trio.sleep(0.5)
 
 
@@ -76,16 +76,16 @@ async def test_party_sits_down_at_four_computers_and_carries_its_stacks_without_
 
         await sit_down()
         for player in players:
-            assert not any(e.guest for e in (await player.node.place()).group.roster.entries)
+            assert not any(e.guest for e in (await player.node.driver()).group.roster.entries)
         ended = await end_game(*players)
         await ann.control.call(NextGame("new", keep_stacks=True, rules=("buy_in=500",)))
         for player in players[1:]:
             await player.agree()
         await together(*players, after=ended)
         await sit_down()
-        venue = (await ann.node.place()).venue()
-        assert venue is not None
-        assert {member.opening_stack for member in venue.membership.members} == {1_000}
+        facts = (await ann.node.driver()).group.admission_facts()
+        assert facts is not None
+        assert {member.opening_stack for member in facts.membership.members} == {1_000}
 
 
 @pytest.mark.parametrize("moves_on", [False, True])
@@ -139,7 +139,7 @@ async def test_key_that_has_lost_its_seat_needs_a_click_in_later_games(
             await ann.control.call(NextGame("new", keep_stacks=True))
             await together(ann, after=ended)
         await ann.ask_as_phone(phone(0), "guest 0", await code_of(ann))
-        requests = (await ann.node.place()).reception.join_requests()
+        requests = (await ann.node.driver()).requests.pending()
         assert [request.approved for request in requests] == [False]
         await ann.approve("guest 0")
         await scan(ann, 0, b"")
@@ -147,10 +147,10 @@ async def test_key_that_has_lost_its_seat_needs_a_click_in_later_games(
 
 async def report(player: Player, sender: int, removed: bytes) -> bool:
     """Let a member say that it has removed a key id. Return True if that ends the player's code."""
-    place, code = (await player.node.at_table()).place, await code_of(player)
+    table, code = await player.node.at_table(), await code_of(player)
     presence = Presence(Computer(member_of(phone(sender), "Member")), removed=(removed,))
-    place.group.note_removals(place.removals.known([presence], ()))
-    return place.group.secret != code
+    table.group.note_removals(table.member.removals.known([presence], ()))
+    return table.group.secret != code
 
 
 async def test_invented_removals_are_limited_and_silence_no_other_member(tmp_path: Path) -> None:
@@ -167,7 +167,7 @@ async def test_removal_ends_the_code_although_a_member_has_claimed_it_before(
 ) -> None:
     async with party(tmp_path) as group:
         (ann,), kid = await group.table("Ann"), key_id(phone(0).identity.public_key)
-        place = await ann.node.place()
+        driver = await ann.node.driver()
         await scan(ann, 0, await code_of(ann))
         for claim in kid, key_id(bytes.fromhex((await ann.view()).chain) + kid):
             await report(ann, 1, claim)
@@ -179,17 +179,17 @@ async def test_removal_ends_the_code_although_a_member_has_claimed_it_before(
             await ann.control.call(RemovePlayer("guest 0"))
         else:
             await report(ann, 2, kid)
-        place.step()
+        driver.step()
         assert await code_of(ann) != code
 
 
 async def test_phone_that_waits_during_a_removal_loses_its_invite(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         (ann,) = await group.table("Ann")
-        place = await ann.node.place()
+        driver = await ann.node.driver()
         await ann.ask_as_phone(phone(0), "guest 0", await code_of(ann))
-        place.group.note_removals({b"a phone.": True})
-        assert [request.uninvited for request in place.reception.join_requests()] == [True]
+        driver.group.note_removals({b"a phone.": True})
+        assert [request.uninvited for request in driver.requests.pending()] == [True]
 
 
 async def test_phone_that_is_sent_out_of_a_lobby_needs_a_click_and_the_others_stay(
@@ -206,7 +206,7 @@ async def test_phone_that_is_sent_out_of_a_lobby_needs_a_click_and_the_others_st
         await ann.control.call(DecideRequest(lobby.players[-1].request, "decline"))
         for number in (0, 2):
             await ann.ask_as_phone(phone(number), f"guest {number}", code)
-        (await ann.node.place()).step()
+        (await ann.node.driver()).step()
         assert [player.name for player in (await ann.lobby()).players] == ["Ann", "Bob", "guest 0"]
         await start(ann, bob)
         await ann.ask_as_phone(phone(1), "guest 1", code)
@@ -216,18 +216,18 @@ async def test_phone_that_is_sent_out_of_a_lobby_needs_a_click_and_the_others_st
 
 async def test_only_a_phones_valid_request_waits_and_it_can_be_withdrawn() -> None:
     async with api.host_table("Anna") as anna:
-        place = await node_of(anna).place()
-        place.group.serve_phones(serves=True)
+        driver = await node_of(anna).driver()
+        driver.group.serve_phones(serves=True)
         for envelope, reason in (
             (b"junk", "not valid"),
             (bytes(JOIN_BYTES_MAX + 1), f"the limit is {JOIN_BYTES_MAX}"),
             (request_of(anna, 0, guest=0), "only a phone can ask here"),
         ):
             assert reason in str(await ask(anna, envelope))
-        assert isinstance(await ask(anna, request_of(anna, 0)), DeskRequest)
-        assert [request.name for request in place.reception.join_requests()] == ["guest 0"]
+        assert isinstance(await ask(anna, request_of(anna, 0)), PendingRequest)
+        assert [request.name for request in driver.requests.pending()] == ["guest 0"]
         assert await ask(anna, request_of(anna, 0), withdraws=True) is None
-        assert place.reception.join_requests() == ()
+        assert driver.requests.pending() == ()
 
 
 async def test_guest_can_open_the_first_session_by_sitting_down_but_no_other() -> None:
@@ -242,7 +242,7 @@ async def test_guest_can_open_the_first_session_by_sitting_down_but_no_other() -
 
 async def test_player_can_decline_to_serve_phones_and_undo_that() -> None:
     async with api.host_table("Anna") as anna:
-        node, group = Control(node_of(anna)), (await node_of(anna).place()).group
+        node, group = Control(node_of(anna)), (await node_of(anna).driver()).group
         with pytest.raises(OperatorError, match="does not host guests"):
             await node.call(ServePhones(serves=True))
         for serves in (False, True):

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from netsim.cluster.genesis import build_signed_table
 from node.game.params import GameParams, encode_params
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.group.stored_tables import store_new_table
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
 from node.replica.genesis import RULES_VERSION

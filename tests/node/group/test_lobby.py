@@ -5,7 +5,6 @@ Nodes are named in the order of their keys, so the first one hosts Play again.
 
 import dataclasses
 from collections.abc import Callable, Sequence
-from random import Random
 from typing import Any
 
 import pytest
@@ -14,26 +13,25 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from consensus.encoding import DecodeError
 from node.game.params import CHIPS_MAX, encode_params
-from node.group.lobby import (
-    GRACE_MS,
-    SCREENS_KEPT,
-    Screen,
-    Situation,
-    people_after,
-    validate_terms,
-    with_valid_terms,
-)
+from node.group.next_table.commands import Agree
+from node.group.next_table.lobby import Screen
+from node.group.next_table.lobby_screen import GRACE_MS, show_lobby
+from node.group.next_table.machine import SCREENS_KEPT
+from node.group.next_table.outgoing import own_consent
+from node.group.next_table.situation import ALONE_MS
+from node.group.next_table.terms import people_after, validate_terms, with_valid_terms
 from node.group.presence import (
     Computer,
     Consent,
+    LobbyDescription,
     Presence,
-    Room,
     Terms,
     parse_presence,
     presence_frame,
 )
 from node.group.roster import Entry, Roster
 from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor, lobby_id_of
+from node.replica.membership import Membership, new_member
 from node.replica.names import name_key
 from node.results.summary import PlayerResult
 from node.storage.table_file import Table, params_of, sign_accept
@@ -42,26 +40,16 @@ from tests.stress.group_cluster import (
     FRESH_TERMS,
     GROUP,
     PARAMS,
-    GroupCluster,
     GroupNode,
+    hosted,
+    seated,
+    settle,
     signed_request,
 )
 
 pytestmark = pytest.mark.simulation
 
 KEPT_TERMS = replace(FRESH_TERMS, keeps_stacks=1)
-
-
-def seated(*names: str, apart: int = 0) -> list[GroupNode]:
-    """Return linked nodes at a stopped table. The last `apart` are strangers without one."""
-    cluster = GroupCluster(Random(0), names, sorts_keys=True)
-    cluster.seat(cluster.nodes[: len(names) - apart])
-    cluster.settle(cluster.nodes)
-    return cluster.nodes
-
-
-def settle(*nodes: GroupNode) -> None:
-    nodes[0].cluster.settle(nodes)
 
 
 def press(
@@ -77,22 +65,22 @@ def founded(*nodes: GroupNode) -> Table:
     """Return the new table at which these nodes are, and which has no other founder."""
     table = nodes[0].table
     assert table is not None
-    assert [(node.table, node.lobby.click) for node in nodes] == [(table, None)] * len(nodes)
+    assert [(node.table, node.situation.click) for node in nodes] == [(table, None)] * len(nodes)
     assert {member.nickname for member in table.descriptor.members} == {n.name for n in nodes}
     assert table.descriptor.nonces[0] != GROUP, "this is the table of `seated`"
     return table
 
 
 def consent_of(node: GroupNode) -> Consent:
-    assert node.lobby.click is not None, "the node has no click, or has moved"
-    return node.lobby.click.consent
+    assert node.situation.click is not None, "the node has no click, or has moved"
+    return own_consent(node.situation)[0]
 
 
 def draft_for(
     *nodes: GroupNode, voters: int | None = None, params: bytes = FRESH_TERMS.params, **fields: Any
 ) -> Descriptor:
     """Return a draft with the nonces of the nodes' clicks. `fields` are for `build_descriptor`."""
-    nonces = {node.identity: consent_of(node).nonce for node in nodes if node.lobby.click}
+    nonces = {node.identity: consent_of(node).nonce for node in nodes if node.situation.click}
     members = [node.own.member for node in nodes]
     return build_descriptor("friday", GROUP, members, params, voters, **{"nonces": nonces} | fields)
 
@@ -115,13 +103,6 @@ def signed(draft: Descriptor, *nodes: GroupNode) -> Table:
     return Table(draft, accepts, (("192.0.2.66:1",),) * len(accepts))
 
 
-def situation_of(node: GroupNode, **fields: Any) -> Situation:
-    """Return what a node at a stopped table knows, with fields that `GroupNode` never sets."""
-    present = Screen(computers=(node.own,))
-    situation = Situation(own=node.own, roster=node.roster, peers=node.heard, present=present)
-    return replace(situation, **fields)
-
-
 def barring(*nodes: GroupNode) -> bytes:
     return encode_params(replace(PARAMS, barred=tuple(key_id(node.identity) for node in nodes)))
 
@@ -140,7 +121,7 @@ def test_only_the_host_publishes_a_draft_and_only_once_all_want_the_same_terms()
         ann.cluster.step(node)
     assert consent_of(ann).draft
     assert consent_of(bob).accept
-    assert (consent_of(bob).draft, bool(bob.lobby.signed_move)) == ((), False)
+    assert (consent_of(bob).draft, bob.situation.signatures.has_left) == ((), False)
 
 
 @pytest.mark.parametrize("is_approved", [False, True])
@@ -153,9 +134,10 @@ def test_new_game_waits_for_a_computer_that_arrives_late_only_if_it_is_approved(
     press(bob)
     press(ann)
     assert consent_of(ann).draft
-    present = Screen(computers=(ann.own, bob.own, cy.own))
-    roster = ann.roster if is_approved else ann.roster.forget([key_id(cy.identity)])
-    ann.lobby.step(situation_of(ann, present=present, roster=roster), 0)
+    if not is_approved:
+        ann.disk.roster = ann.disk.roster.forget([key_id(cy.identity)])
+    ann.cluster.partition([])
+    settle(cy, ann)
     assert bool(consent_of(ann).draft) != is_approved
 
 
@@ -175,16 +157,19 @@ def test_node_that_may_not_sign_neither_signs_nor_blames_the_host() -> None:
     bob.press(FRESH_TERMS)
     for node in (bob, ann, bob):
         ann.cluster.step(node)
-    situation, now_ms = situation_of(bob, may_sign=False), ann.cluster.now_ms + GRACE_MS
-    bob.lobby.step(situation, now_ms)
-    assert (consent_of(bob).accept, bob.lobby.view(situation, now_ms).waiting_for) == (b"", ())
+    ann.cluster.now_ms += GRACE_MS
+    bob.advance()
+    lobby = replace(bob.situation.lobby, may_sign=False)
+    assert consent_of(bob).accept
+    assert (lobby.draft_to_sign, show_lobby(lobby, has_signed=False)[1].waiting_for) == (None, ())
 
 
 def test_click_at_a_stopped_table_stands_when_other_terms_are_offered() -> None:
-    ann, _ = seated("Ann", "Bob")
+    ann, *others = seated("Ann", "Bob", "Cy")
     ann.press(FRESH_TERMS)
-    ann.lobby.step(situation_of(ann, present=Screen(terms=KEPT_TERMS, computers=(ann.own,))), 0)
-    assert consent_of(ann).terms == FRESH_TERMS
+    press(*others, terms=KEPT_TERMS)
+    settle(ann)
+    assert (offered(ann), consent_of(ann).terms) == (KEPT_TERMS, FRESH_TERMS)
 
 
 @pytest.mark.parametrize(("buy_in", "stack"), [(1, CHIPS_MAX), (CHIPS_MAX, 1)])
@@ -232,6 +217,7 @@ def test_player_whose_friends_link_closes_is_not_left_alone_unasked() -> None:
     settle(bob)
     assert bob.agreement.waiting_for == ("Ann",)
     press(bob, without=["Ann"])
+    bob.cluster.settle([bob], ALONE_MS)
     founded(bob)
 
 
@@ -295,8 +281,8 @@ def test_host_who_missed_a_removal_is_told_and_bars_the_key() -> None:
     cy.press(without=["Mal"])
     settle(*nodes)
     assert params_of(founded(cy, ann)).barred == (key_id(mal.identity),)
-    assert mal.identity not in {entry.identity for entry in cy.roster.entries}
-    assert cy.roster.removed == ()
+    assert mal.identity not in {entry.identity for entry in cy.disk.roster.entries}
+    assert cy.disk.roster.removed == ()
 
 
 def test_click_on_a_screen_from_before_a_removal_does_not_wait_for_that_person() -> None:
@@ -311,10 +297,14 @@ def test_click_on_a_screen_from_before_a_removal_does_not_wait_for_that_person()
 @pytest.mark.slow
 def test_more_computers_than_a_descriptor_holds_found_with_the_lowest_keys() -> None:
     nodes = seated(*(f"player {n}" for n in range(2, MEMBERS_MAX + 4)), apart=2)
-    for node in nodes[MEMBERS_MAX:]:
-        node.enter(nodes[0].table)
+    table = nodes[0].at
+    assert table is not None
+    members = [new_member(node.own.member, votes=True) for node in nodes]
+    table.membership = Membership.genesis(members, range(len(members)))
     for node in nodes:
         node.approve([Entry.of(other.own.member) for other in nodes if other is not node])
+        node.enter(table.table)
+    settle(*nodes)
     press(*nodes)
     founded(*nodes[:MEMBERS_MAX])
 
@@ -334,8 +324,7 @@ def test_forged_names_in_a_result_do_not_spoil_the_next_descriptor() -> None:
 
 
 def offered(node: GroupNode) -> Terms | None:
-    offer = node.lobby.offer(situation_of(node))
-    return None if offer is None else offer[0]
+    return node.situation.screen.terms
 
 
 def test_tie_between_terms_shows_everyone_the_same_offer() -> None:
@@ -351,11 +340,8 @@ def test_tie_between_terms_shows_everyone_the_same_offer() -> None:
 
 def test_own_terms_are_offered_and_those_of_a_player_who_is_left_out_are_not() -> None:
     ann, _, mal = seated("Ann", "Bob", "Mal")
-    screen = ann.lobby.screen("")
-    assert screen is not None
-    ann.lobby.press(screen, FRESH_TERMS, GROUP, without=[mal.identity])
-    proposal = Presence(mal.own, consent=(Consent(KEPT_TERMS, GROUP, is_proposal=1),))
-    ann.heard[mal.identity] = proposal
+    ann.advance(Agree(ann.situation.screen, FRESH_TERMS, [mal.identity]))
+    lie(mal, [ann], consent=(Consent(KEPT_TERMS, GROUP, is_proposal=1),))
     assert offered(ann) == FRESH_TERMS
 
 
@@ -397,9 +383,9 @@ def test_only_the_recent_screens_are_kept() -> None:
     ann, mal = seated("Ann", "Mal")
     first = ann.agreement.shown
     for number in range(SCREENS_KEPT):
-        assert ann.lobby.screen(first) is not None
+        assert ann.machine.screen(first) is not None
         lie(mal, [ann], sender=Computer(replace(mal.own.member, dealing_key=number.to_bytes(32))))
-    assert ann.lobby.screen(first) is None
+    assert ann.machine.screen(first) is None
 
 
 @pytest.mark.parametrize(
@@ -408,8 +394,12 @@ def test_only_the_recent_screens_are_kept() -> None:
         lambda _, bob: Presence(bob),
         lambda ann, _: Presence(replace(ann, addresses=("nowhere",))),
         lambda ann, _: Presence(Computer(replace(ann.member, consensus_key=bytes(32)))),
-        lambda ann, _: Presence(ann, room=(Room(FRESH_TERMS, 2, (ann,), (), ("Ann",)),)),
-        lambda ann, _: Presence(ann, room=(Room(FRESH_TERMS, 2, (), (), ("two\nlines",)),)),
+        lambda ann, _: Presence(
+            ann, hosted=(LobbyDescription(FRESH_TERMS, 2, (ann,), (), ("Ann",)),)
+        ),
+        lambda ann, _: Presence(
+            ann, hosted=(LobbyDescription(FRESH_TERMS, 2, (), (), ("two\nlines",)),)
+        ),
     ],
     ids=["other sender", "address", "key", "stacks", "name"],
 )
@@ -529,7 +519,7 @@ def test_host_is_named_if_its_draft_waits_for_an_absent_friend() -> None:
 def test_host_is_named_if_it_shows_itself_to_only_one_player() -> None:
     mal, ann, bob = seated("Mal", "Ann", "Bob")
     mal.cluster.close_links(mal, [ann])
-    ann.roster = Roster()
+    ann.disk.roster = Roster()
     settle(ann)
     press(ann, bob)
     lie(mal, [bob], draft_for(mal, ann, bob))
@@ -575,7 +565,7 @@ def test_founder_cannot_evict_another() -> None:
 def test_computer_with_the_players_own_name_can_be_left_out() -> None:
     ann, mal = seated("Ann", "Mal")
     screen = Screen(computers=(Computer(replace(mal.own.member, nickname="Ann")), ann.own))
-    assert ann.lobby.others_named(screen, "ann") == [mal.identity]
+    assert ann.situation.lobby.others_named(screen, "ann") == [mal.identity]
 
 
 def test_player_is_not_asked_again_to_leave_out_the_same_person() -> None:
@@ -614,7 +604,7 @@ def test_signed_table_moves_nobody_after_a_change(event: str) -> None:
         case "signature":
             table = dataclasses.replace(table, accepts=table.accepts[:1] * 3)
         case "cancel":
-            ann.lobby.cancel()
+            ann.cancel()
         case "restart":
             ann.restart()
             settle(mal, ann, bob)
@@ -634,7 +624,7 @@ def test_old_acceptance_does_not_count_for_the_next_draft() -> None:
     ann, mal = seated("Ann", "Mal")
     press(ann)
     consent = Consent(FRESH_TERMS, GROUP, accept=sign_accept(mal.keys, draft_for(ann, mal)))
-    ann.lobby.cancel()
+    ann.cancel()
     ann.press(FRESH_TERMS)
     lie(mal, [ann], consent=(consent,))
     assert ann.agreement.waiting_for == ("Mal",)
@@ -660,23 +650,14 @@ def test_others_start_without_a_node_that_crashes_after_they_have_signed(crashed
 # New table.
 
 
-def hosted(*names: str) -> list[GroupNode]:
-    """Return strangers in the lobby of the last one, which has the highest key."""
-    cluster = GroupCluster(Random(0), names, sorts_keys=True)
-    for node in cluster.nodes:
-        node.enter(None, cluster.nodes[-1].identity)
-    cluster.settle(cluster.nodes)
-    return cluster.nodes
-
-
 def test_new_table_has_the_players_shown_at_start_and_puts_them_on_every_roster() -> None:
     nodes = ann, bob, host = hosted("Ann", "Bob", "Hal")
     assert english(ann.agreement.notes) == ("New to you: Bob and Hal.",)
     assert host.agreement.phones == ()
     press(*nodes, terms=None)
     founded(*nodes)
-    assert {entry.name for entry in bob.roster.entries} == {"Ann", "Hal"}
-    assert {entry.name for entry in host.roster.entries} == {"Ann", "Bob"}
+    assert {entry.name for entry in bob.disk.roster.entries} == {"Ann", "Hal"}
+    assert {entry.name for entry in host.disk.roster.entries} == {"Ann", "Bob"}
 
 
 def test_start_is_withdrawn_when_a_computer_leaves() -> None:
@@ -691,7 +672,7 @@ def test_start_does_not_wait_for_a_known_computer_that_arrives_after_it() -> Non
     ann, bob, host = hosted("Ann", "Bob", "Hal")
     host.approve([Entry.of(bob.own.member)])
     screen = Screen(terms=FRESH_TERMS, computers=(ann.own, host.own))
-    host.lobby.press(screen, FRESH_TERMS, GROUP)
+    host.advance(Agree(screen, FRESH_TERMS))
     settle(host)
     assert host.agreement.waiting_for == ("Ann",)
 
@@ -699,17 +680,23 @@ def test_start_does_not_wait_for_a_known_computer_that_arrives_after_it() -> Non
 def test_joiners_click_is_withdrawn_when_the_terms_change() -> None:
     ann, host = hosted("Ann", "Hal")
     press(ann)
-    lie(host, [ann], room=(Room(KEPT_TERMS, 2, (ann.own, host.own), (1, 1), ("Ann", "Hal")),))
+    lie(
+        host,
+        [ann],
+        hosted=(LobbyDescription(KEPT_TERMS, 2, (ann.own, host.own), (1, 1), ("Ann", "Hal")),),
+    )
     assert not ann.agreement.has_agreed
 
 
 def test_room_cannot_hide_a_stack_by_listing_a_computer_twice() -> None:
     ann, mal = hosted("Ann", "Mal")
-    room = Room(FRESH_TERMS, 2, (mal.own, mal.own, ann.own), (99_000, 10_000, 10_000), ("Mal",))
-    lie(mal, [ann], room=(room,))
+    room = LobbyDescription(
+        FRESH_TERMS, 2, (mal.own, mal.own, ann.own), (99_000, 10_000, 10_000), ("Mal",)
+    )
+    lie(mal, [ann], hosted=(room,))
     assert english(ann.agreement.notes) == ("New to you: Mal.",)
     press(ann)
-    lie(mal, [ann], draft_for(mal, ann, stacks={mal.identity: 99_000}), room=(room,))
+    lie(mal, [ann], draft_for(mal, ann, stacks={mal.identity: 99_000}), hosted=(room,))
     assert (consent_of(ann).accept, english(ann.agreement.notes)[0]) == (
         b"",
         "Mal starts with 99,000.",

@@ -12,8 +12,8 @@ from consensus.encoding import DecodeError, encode
 from netsim.cluster.genesis import build_signed_table
 from node.errors import OperatorError
 from node.game.params import encode_params
+from node.group.admission.refusals import REFUSAL_CODES, refusal_answer, refusal_text
 from node.group.presence import Answer, Presence, Terms, parse_presence, presence_frame
-from node.group.seat_request import REFUSAL_CODES, refusal_answer, refusal_text
 from node.lifecycle.node import Joining
 from node.network.address_book import AddressEntry, PeerAddrs
 from node.network.invite import parse_invite
@@ -55,7 +55,7 @@ def terms_with(**changes: object) -> Terms:
 async def test_lobby_with_invalid_rules_is_left(tmp_path: Path, terms: Terms, reason: str) -> None:
     async with hostile_host(tmp_path) as host:
         await host.accept()
-        await host.peer.send(room=(host.room(terms=terms),))
+        await host.peer.send(hosted=(host.room(terms=terms),))
         error = await host.error()
         assert error.startswith("cannot play with these rules: ")
         assert reason in error
@@ -71,7 +71,7 @@ async def test_invalid_room_closes_the_link_and_is_never_shown(
 ) -> None:
     async with hostile_host(tmp_path) as host:
         await host.accept()
-        await host.peer.send(room=(host.room(**changes),))
+        await host.peer.send(hosted=(host.room(**changes),))
         await host.peer.closed.wait()
         assert host.bob.node.stage.value == Joining()
 
@@ -166,7 +166,7 @@ async def test_newcomer_stores_a_valid_table_but_trusts_nobody_for_that(tmp_path
         await host.bob.node.stage.wait_for(lambda stage: not isinstance(stage, Joining))
         table = await host.bob.node.at_table()
         assert table.runtime.book.addresses_of(MAL.identity.public_key) == ("127.0.0.1:9",)
-        assert table.place.group.roster.entries == ()
+        assert table.group.roster.entries == ()
 
 
 async def test_refusal_is_shown_without_control_characters(tmp_path: Path) -> None:
@@ -196,7 +196,7 @@ def test_name_in_a_refusal_must_be_valid() -> None:
 async def test_joiner_gives_up_on_a_host_that_never_answers(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, closes_links: bool
 ) -> None:
-    monkeypatch.setattr("node.group.seating.ANSWER_SECONDS", 1)
+    monkeypatch.setattr("node.group.roles.joiner.ANSWER_SECONDS", 1)
     async with hostile_host(tmp_path) as host:
         host.closes_links = closes_links
         with trio.fail_after(20):
@@ -207,7 +207,7 @@ async def test_joiner_gives_up_on_a_host_that_never_answers(
 async def test_joiner_gives_up_on_a_host_that_has_left_but_later_if_it_has_signed(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_signed: bool
 ) -> None:
-    monkeypatch.setattr("node.group.seating.MOVING_SECONDS", 3 if has_signed else 1_000)
+    monkeypatch.setattr("node.group.roles.joiner.MOVING_SECONDS", 3 if has_signed else 1_000)
     async with hostile_host(tmp_path) as host:
         await host.accept()
         await (host.signed_table() if has_signed else host.draft())
@@ -220,7 +220,7 @@ async def test_joiner_gives_up_on_a_host_that_has_left_but_later_if_it_has_signe
 async def test_joiner_keeps_dialing_a_host_that_stops_responding(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.seating.ASLEEP_SECONDS", 3)
+    monkeypatch.setattr("node.group.roles.joiner.ASLEEP_SECONDS", 3)
     async with hostile_host(tmp_path) as host:
         await host.accept()
         await host.draft()

@@ -7,10 +7,8 @@ from consensus.crypto.signing import key_id, verify
 from consensus.encoding import encode
 from consensus.protocol.messages import FrameType
 from node.game.session import Phase
-from node.group.downloads import Downloads
-from node.group.move import Move, may_lose_bets
+from node.group.next_table.move import Move, OwnGameReader, may_lose_bets
 from node.group.presence import Computer, Presence
-from node.group.signatures import Signatures
 from node.proofs.checkpoint import Checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.membership import SetLocked
@@ -21,22 +19,20 @@ from tests.node.results.stalled_tables import ResultTable
 
 pytestmark = pytest.mark.simulation
 
-UNSIGNED = Signatures(identity=b"")
-
 
 def agree(table: ResultTable) -> tuple[Move, Move]:
     """Let hosts 0 and 1 exchange presences until each has the other's checkpoint."""
-    downloads = Downloads(), Downloads()
-    first, second = moves = [Move(table.signed_table, each, lambda: UNSIGNED) for each in downloads]
+    first, second = moves = Move(), Move()
+    readers = [OwnGameReader(table.signed_table) for _ in moves]
     sent = [Presence(Computer(member)) for member in table.signed_table.descriptor.members[:2]]
     for host in (0, 1) * 3:
         move, heard = moves[host], sent[1 - host]
-        move.observe(table.replicas[host], None)
-        move.set_leaving(is_leaving=True)
+        move.observe(readers[host].read(table.replicas[host], None))
         move.hear([heard])
-        fetch, chunk = downloads[host].request(heard.sender.identity), move.serve(heard)
-        sent[host] = replace(sent[host], checkpoint=move.report, fetch=fetch, chunk=chunk)
-    assert first.report == second.report
+        assert move.checkpoint is not None
+        fetch, chunk = move.downloads.request(heard.sender.identity), move.serve(heard)
+        sent[host] = replace(sent[host], checkpoint=move.checkpoint.id, fetch=fetch, chunk=chunk)
+    assert sent[0].checkpoint == sent[1].checkpoint
     return first, second
 
 

@@ -4,6 +4,8 @@ import shutil
 import threading
 from collections.abc import AsyncIterator, Sequence
 from contextlib import aclosing, asynccontextmanager
+from functools import partial
+from itertools import groupby
 from pathlib import Path
 
 import pytest
@@ -18,10 +20,12 @@ from node.game.operations import Sit
 from node.game.params import GameParams, encode_params
 from node.game.registry import CHECKING_EDGES
 from node.game.rules import GameRules
-from node.group.lobby import continuing_terms
-from node.group.stall_watch import STALL_SECONDS
+from node.group.next_table.states import Agreed, Playing, State
+from node.group.next_table.terms import continuing_terms
+from node.group.roles.stall_watch import STALL_SECONDS
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Node
+from node.recording.log_setup import LOG_FILE, parse_line
 from node.replica.genesis import build_descriptor
 from node.replica.membership import EndGame, OpenHall
 from node.storage.config import DataDir
@@ -30,9 +34,10 @@ from node.storage.table_file import Table, params_of, sign_accept
 from node.storage.watermark import SigningWatermark
 from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import address_at
+from tests.node.group.groups import party, table_of
 from tests.node.nodes import running_node, table_after
 from tests.node.tables import make_table
-from transport.base import Counters
+from transport.base import Counters, parse_address
 from transport.endpoint import dial
 
 pytestmark = pytest.mark.slow
@@ -163,11 +168,11 @@ async def test_founder_that_crashed_after_signing_is_offered_the_table_and_joins
     ):
         first = await behind.at_table()
         await Control(behind).wait_for_view(lambda view: view.offer is not None)
-        assert first.place.next_table is None
+        assert first.driver.next_table is None
         await Control(behind).call(NextGame())
         await first.runtime.ended.wait()
         behind.go_home()  # At the new table, the node would raise its watermark.
-    assert first.place.next_table == new
+    assert first.driver.next_table == new
     watermark = SigningWatermark(DataDir(tmp_path / "b").table_dir(new.chain_id).root, new.chain_id)
     assert watermark.signing_floor((0, 0)).view == (None if is_backup else 0)
 
@@ -195,18 +200,17 @@ async def test_continue_joins_the_newer_table_at_which_the_others_already_play(
 async def test_player_does_not_found_a_table_alone_while_a_new_link_has_brought_no_presence(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 1_000)
+    monkeypatch.setattr("node.group.next_table.situation.ALONE_MS", 1_000_000)
     table, keys, ports = make_table(3, params=encode_params(PARAMS))
     credentials, group = credentials_of(keys[1], table.chain_id), table.descriptor.group
     async with running(tmp_path, table, keys[0]) as node:
         link = await dial(address_at(ports[0]), credentials, group, bool, Counters())
         async with aclosing(link):
             await Control(node).wait_for_view(lambda view: any(view.connections))
-            place = await node.place()
+            driver = await node.driver()
             assert (await Control(node).call(NextGame())).has_agreed
-            assert place.next_table is None
-            assert node.table is not None
-            assert not node.table.place._is_moving
+            assert driver.next_table is None
+            assert isinstance(driver.machine.state, Agreed)
 
 
 async def test_view_shows_the_seating_at_the_next_game(tmp_path: Path) -> None:
@@ -220,3 +224,31 @@ async def test_view_shows_the_seating_at_the_next_game(tmp_path: Path) -> None:
         assert view.next_game.is_seating or view.own.seated
         view = await client.wait_for_view(lambda view: not view.next_game.is_seating)
         assert view.own.seated
+
+
+async def test_link_that_replaces_another_does_not_stop_the_table(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        players = await group.table("Anna", "Ben")
+        dialer, other = sorted(players, key=lambda player: player.keys.identity.public_key)
+        table, key, states = table_of(dialer), other.keys.identity.public_key, set[State]()
+        mesh, address = table.runtime.mesh, parse_address(table.runtime.book.addresses_of(key)[0])
+        peer, opening = mesh.peers_by_identity[key], mesh._dial(key, address, is_trusted=True)
+        links = peer.counters.links
+        group.nursery.start_soon(partial(mesh.run_link_attempt, peer, opening, dialed=True))
+
+        def has_heard_on_new_link(_steps: int) -> bool:
+            states.add(table.driver.machine.state)
+            heard = table.group.peers.heard().get(key)
+            is_new = heard and peer.channel and heard[0].link is peer.channel.link
+            return bool(peer.counters.links > links and is_new and heard and heard[1].serial)
+
+        await table.driver.stepped.wait_for(has_heard_on_new_link)
+        assert states == {Playing()}
+
+
+async def test_lobby_is_in_the_log(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        (anna,) = await group.table("Anna")
+        lines = map(parse_line, (anna.data_dir.root / LOG_FILE).read_text().splitlines())
+        states = [line["state"] for line in lines if line["event"] == "next table"]
+        assert [state for state, _ in groupby(states)] == ["agreed", "moved", "playing"]

@@ -43,14 +43,14 @@ async def wait_for(table: OpenTable, condition: Callable[[TableView], object]) -
 
 async def has_presence_of(table: OpenTable, name: str) -> None:
     """Wait until the node has acted on a presence that describes another table."""
-    place = table.place
-    await place.stepped.wait_for(
+    driver = table.driver
+    await driver.stepped.wait_for(
         lambda _: any(
             key == identity(name) and presence.table
-            for key, (_, presence) in place.group.peers.heard().items()
+            for key, (_, presence) in driver.group.peers.heard().items()
         )
     )
-    place.step()
+    driver.step()
 
 
 async def test_returning_computer_rejoins_with_its_stack_through_a_member_that_does_not_vote(
@@ -77,7 +77,7 @@ async def test_only_computers_of_the_last_game_see_the_table_and_get_results(
     async with running_group(tmp_path) as group:
         data_dir = group.data_dir("Anna")
         save_roster(data_dir.roster(GROUP), Roster())
-        invite = (await group.start("Anna", group.table("Anna"))).place.invite()
+        invite = (await group.start("Anna", group.table("Anna"))).group.invite()
         for name in ("Stranger", "Guest", "Troll"):
             peer = await visit(group.nursery, invite, name, KEYS[name])
             await peer.send()
@@ -92,7 +92,7 @@ async def test_only_computers_of_the_last_game_see_the_table_and_get_results(
 async def test_offer_that_fails_is_explained_and_can_be_accepted_again_later(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.other_tables.FAILED_OFFER_SECONDS", 3)
+    monkeypatch.setattr("node.group.next_table.offers.FAILED_OFFER_MS", 3_000)
     async with running_group(tmp_path) as group:
         anna = await group.start("Anna", table := group.table("Anna"))
         await anna.runtime.submit([SetLocked(1)])
@@ -111,7 +111,7 @@ async def test_offer_that_fails_is_explained_and_can_be_accepted_again_later(
 async def test_only_one_request_to_rejoin_runs_and_it_fails_if_nobody_approves(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.other_tables.JOIN_SECONDS", 1)
+    monkeypatch.setattr("node.group.next_table.machine.JOIN_MS", 1_000)
     async with running_group(tmp_path) as group:
         save_roster(group.data_dir("Anna").roster(GROUP), Roster())
         anna = await group.start("Anna", group.table("Anna"))
@@ -222,7 +222,7 @@ async def test_newcomer_that_has_not_caught_up_can_neither_offer_nor_continue_th
         await carla.runtime.ended.wait()
         await group.stop("Anna")
         newcomer = await group.next_table("Carla", carla)
-        ben = await visit(group.nursery, newcomer.place.invite(), "Ben", KEYS["Ben"])
+        ben = await visit(group.nursery, newcomer.group.invite(), "Ben", KEYS["Ben"])
         assert not (await ben.hear(lambda presence: presence.table)).online
         with pytest.raises(OperatorError, match="still catching up"):
             await group.press_continue("Carla")

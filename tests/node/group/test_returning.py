@@ -16,12 +16,16 @@ from node.game.operations import PlaceBet, Sit
 from node.game.params import JoinRule, encode_params
 from node.game.receipts import Receipt
 from node.game.state import GameState
-from node.group.auto_start import tap_digest
+from node.group.autopilot.phone_start import tap_digest
+from node.group.autopilot.settings import Unattended
+from node.group.next_table.facts import PeerLink
+from node.group.next_table.outgoing import _completes_quorum, presence_for
+from node.group.next_table.signatures import VoidSignature
+from node.group.next_table.situation import Situation
+from node.group.next_table.states import Signed
 from node.group.presence import Presence, Terms
 from node.group.roster import Entry
 from node.group.signature_store import SignatureStore
-from node.group.signatures import VoidSignature
-from node.group.unattended import Unattended
 from node.lifecycle.node import AtTable, Hosting, NodeOptions
 from node.network import backoff
 from node.replica.execution import _Transition
@@ -59,7 +63,7 @@ PASS_BET = PlaceBet(0, 1, 0, 10)
 
 @pytest.fixture(autouse=True)
 def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 0)
+    monkeypatch.setattr("node.group.next_table.situation.ALONE_MS", 0)
     monkeypatch.setattr(backoff, "DIRECT", replace(backoff.DIRECT, second_dial=0.3, pause_max=0.3))
 
 
@@ -84,6 +88,16 @@ async def play_on(*players: Player) -> str:
     return view.chain
 
 
+async def move_running_game(cheater: Player) -> None:
+    """Let a table's only validator continue its game elsewhere, although it has not stopped."""
+    old = await cheater.view()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("node.group.roles.stall_watch.STALL_SECONDS", 0)
+        await cheater.control.call(NextGame())
+        await together(cheater, after=old.chain)
+    await cheater.control.submit((PASS_BET,) if table_of(cheater).is_seated else (Sit(0),))
+
+
 async def without_carla(group: Party) -> list[Player]:
     anna, ben, carla = players = await group.table("Anna", "Ben", "Carla")
     await carla.control.submit((Sit(0), PASS_BET, SetLocked(1)))
@@ -104,7 +118,7 @@ def has_left(player: Player, view: TableView) -> bool:
 
 
 def counted_tables(player: Player) -> list[str]:
-    games = player.node.results.games(table_of(player).place.group.id)
+    games = player.node.results.games(table_of(player).group.id)
     return [tables[-1].summary.chain_id.hex() for tables in games]
 
 
@@ -142,20 +156,20 @@ async def test_click_on_an_offer_leads_to_no_other_table(tmp_path: Path) -> None
         anna, _, carla = await without_carla(group)
         resume(carla)
         await carla.view(lambda view: view.offer)
-        other_tables = table_of(carla).place._other_tables
-        other_tables.accept(other_tables.offers()[0].id)
-        other_tables.prepare(table_of(anna).runtime.table, None)
+        other_tables = table_of(carla).member._other_tables
+        offer = table_of(carla).driver.situation.offers.open[0]
+        other_tables.check(offer, table_of(anna).runtime.table, None)
         with pytest.raises(OperatorError, match="changed"):
-            other_tables.prepare(table_of(carla).runtime.table, None)
+            other_tables.check(offer, table_of(carla).runtime.table, None)
 
 
 async def test_peer_completes_a_quorum_only_with_enough_others_at_a_running_table(
     tmp_path: Path,
 ) -> None:
     def completes_quorum() -> bool:
-        place = table_of(anna).place
-        peer, _ = place.group.peers.heard()[ben.keys.identity.public_key]
-        return place._other_tables._completes_quorum(peer)
+        table_of(anna).driver.step()
+        table = table_of(anna).driver.situation.facts.table
+        return _completes_quorum(table, ben.keys.identity.public_key)
 
     async with party(tmp_path) as group:
         anna, ben, carla = await group.table("Anna", "Ben", "Carla")
@@ -324,7 +338,7 @@ async def test_again_does_not_approve_a_phone_that_only_a_removed_computer_let_i
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, rule: JoinRule, name: str
 ) -> None:
     """Anna must be asked about every phone under the first rule, and always about Dora's name."""
-    monkeypatch.setattr("node.group.auto_start.PODIUM_MS", 0)
+    monkeypatch.setattr("node.group.autopilot.phone_start.PODIUM_MS", 0)
     friend, stranger, dora = (Keys(bytes([number]) * 32) for number in range(3))
     async with party(tmp_path) as group:
         anna, ben = [await group.player(each) for each in ("Anna", "Ben")]
@@ -337,10 +351,10 @@ async def test_again_does_not_approve_a_phone_that_only_a_removed_computer_let_i
             if rule == JoinRule.OPEN:
                 await host.approve(nickname)
         old = await anna.view(lambda view: {"Fay", name} <= {*player_names(view)})
-        own = table_of(anna).place.group
+        own = table_of(anna).group
         own.set_roster(own.roster.approve([Entry(dora.identity.public_key, "Dora")]))
         own.connected_phones = lambda: [key.identity.public_key for key in (friend, stranger)]
-        await table_of(anna).place.remove("Ben")
+        await table_of(anna).member.remove("Ben")
         await together(anna, after=old.chain)
         finished = await finish_match(anna)
         shown = (await anna.view(lambda view: view.next_game.phone_start)).next_game.phone_start
@@ -348,7 +362,7 @@ async def test_again_does_not_approve_a_phone_that_only_a_removed_computer_let_i
         for phone in friend, stranger:
             signature = phone.sign_link(tap_digest(shown.id))
             with suppress(OperatorError):
-                table_of(anna).place.tap_start(shown.id, phone.identity.public_key, signature)
+                table_of(anna).driver.tap_start(shown.id, phone.identity.public_key, signature)
         await together(anna, after=finished)
         assert [entry.name for entry in own.roster.entries if entry.guest] == ["Fay"]
 
@@ -378,15 +392,13 @@ async def test_earlier_game_is_not_offered_at_a_table_that_cannot_check_it(tmp_p
         await carla.control.call(NextGame(action="new"))
         await together(carla, after=old.chain)
         resume(anna, ben)
-        place = table_of(carla).place
-        await until(lambda: any(each.online for each in place.group.peers.presences().values()))
-        place.step()
-        assert place.offer is None
+        driver = table_of(carla).driver
+        await until(lambda: any(each.online for each in driver.group.peers.presences().values()))
+        driver.step()
+        assert table_of(carla).member.offer is None
 
 
-async def test_start_beyond_her_seal_is_refused(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
+async def test_start_beyond_her_seal_is_refused(tmp_path: Path) -> None:
     """Anna was the only validator of epoch 0, and goes on from a copy that is still in it."""
     async with party(tmp_path) as group:
         (anna,) = await group.table("Anna")
@@ -405,8 +417,7 @@ async def test_start_beyond_her_seal_is_refused(
         resume(anna)
         for _ in range(height):
             await anna.control.submit((SetVote(1),))
-        monkeypatch.setattr("node.group.stall_watch.STALL_SECONDS", 0)
-        await play_on(anna)
+        await move_running_game(anna)
         resume(carla)
         await accept(carla)
         await carla.view(lambda view: "contradicts the game" in str(view.offer_text))
@@ -434,13 +445,14 @@ async def test_table_with_other_rules_is_refused(
     async with party(tmp_path) as group:
         anna, carla = await group.table("Anna", "Carla")
         await carla.go_home()
-        place, params = table_of(anna).place, encode_params(replace(PARAMS, betting_min_ms=1))
-        place._terms_by_hall[False] = replace(place._same_terms, params=params)
+        terms = table_of(anna).member._terms_by_hall
+        terms[False] = replace(
+            terms[False], params=encode_params(replace(PARAMS, betting_min_ms=1))
+        )
         with monkeypatch.context() as patch:
             patch.setattr("node.proofs.checkpoint.decode_params", lambda _: PARAMS)
             await play_on(anna)
-        monkeypatch.setattr("node.group.stall_watch.STALL_SECONDS", 0)
-        await play_on(anna)
+        await move_running_game(anna)
         resume(carla)
         old = await carla.view()
         await accept(carla)
@@ -543,9 +555,8 @@ async def test_equal_halves_that_all_click_at_once_end_at_one_table(
         for player in players:
             await player.view(lambda view: view.offer and len(view.offer.names) == size)
             assert "since the split are discarded" in str((await player.view()).offer_text)
-        places = [table_of(player).place for player in players]
-        for place in places:
-            await place.continue_game("", place.next_game.shown, ())
+        for member in [table_of(player).member for player in players]:
+            await member.continue_game("", member.next_game.shown, ())
         assert (await together(*players)).chain == min(chains)
 
 
@@ -555,18 +566,18 @@ async def test_move_to_an_equal_half_waits_for_a_slow_computer_that_may_be_leavi
     async with party(tmp_path) as group:
         anna, ben, *others = await group.table("Anna", "Ben", "Carla", "Dora")
         _, chain = await split([anna, ben], others)
-        place = table_of(anna).place
-        heard = place.group.peers.presences
+        driver = table_of(anna).driver
+        heard = driver.group.peers.presences
         await until(lambda: sum(bool(each.online) for each in heard().values()) == 2)
-        await place.continue_game("", "", ())
-        inviter = place._seat_request.inviter
+        await table_of(anna).member.continue_game("", "", ())
+        inviter = driver.situation.inviter
         (slow,) = (other for other in others if other.keys.identity.public_key != inviter)
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr(table_of(slow).place, "step", lambda: None)
-            await place.stepped.wait_for(lambda _: heard()[inviter].answer)
-            answered = place.stepped.value
-            await until(lambda: bool(place.next_table) or place.stepped.value > answered + 4)
-            assert place.next_table is None
+            patch.setattr(table_of(slow).driver, "step", lambda: None)
+            await driver.stepped.wait_for(lambda _: heard()[inviter].answer)
+            answered = driver.stepped.value
+            await until(lambda: bool(driver.next_table) or driver.stepped.value > answered + 4)
+            assert driver.next_table is None
         await anna.view(lambda view: view.chain == chain)
 
 
@@ -578,7 +589,7 @@ async def test_majority_is_only_told_and_a_finished_game_never_reopens(
         anna, ben, carla = players = await group.table("Anna", "Ben", "Carla")
         _, larger = await split([anna], [ben, carla], finishes=finishes)
         for told in players if finishes else (ben, carla):
-            await table_of(told).place.stepped.wait_for(partial(is_told_of_split, told))
+            await table_of(told).driver.stepped.wait_for(partial(is_told_of_split, told))
             assert (await told.view()).offer is None
         if finishes:
             await end_game(ben, carla)
@@ -617,7 +628,7 @@ async def test_joining_a_next_game_does_not_confirm_the_weaker_of_two_branches(
         await ben.go_home()
         resume(anna)
         await until(lambda: bool(results.verified(bytes.fromhex(weaker))))
-        table_of(carla).place.step()
+        table_of(carla).driver.step()
         await accept(carla, "another game")
         await together(anna, carla)
         assert better in counted_tables(carla)
@@ -670,7 +681,7 @@ async def test_joining_a_next_game_does_not_confirm_the_result_of_a_void_table(
         played = await founder.view()
         resume(host)
         await until(lambda: bool(founder.node.results.verified(bytes.fromhex(void.chain))))
-        table_of(founder).place.step()
+        table_of(founder).driver.step()
         text = await accept(founder, "another game")
         await together(*players, after=played.chain)
         assert "discarded" not in text
@@ -681,24 +692,25 @@ async def test_joining_a_next_game_does_not_confirm_the_result_of_a_void_table(
 async def test_founder_that_voids_the_draft_is_named(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.lobby.GRACE_MS", 0)
+    monkeypatch.setattr("node.group.next_table.lobby_screen.GRACE_MS", 0)
     async with party(tmp_path) as group:
         *players, carla = await group.table("Anna", "Ben", "Carla")
         host, liar = sorted(players, key=lambda player: player.keys.identity.public_key)
         await carla.go_home()
-        place, old = table_of(liar).place, await host.view()
-        honest = place._presence
+        old = await host.view()
 
-        def void_the_draft() -> Presence:
-            draft = place._lobby.signed_move
-            return replace(honest(), voided=(chain_id_of(draft),) if draft else ())
+        def void_the_draft(now: Situation, link: PeerLink) -> Presence:
+            presence = presence_for(now, link)  # Only the liar signs, because the host signs last.
+            if not isinstance(now.state, Signed):
+                return presence
+            return replace(presence, voided=(chain_id_of(now.state.descriptor),))
 
-        monkeypatch.setattr(place, "_presence", void_the_draft)
+        monkeypatch.setattr("node.group.presence_sender.presence_for", void_the_draft)
         for player in players:
             await player.view(lambda view: view.next_game.computers == ("Anna", "Ben"))
             await player.control.call(NextGame())
-        await until(lambda: bool(table_of(host).place._signatures.value.void))
-        table_of(host).place.step()
+        await until(lambda: bool(table_of(host).member._signatures.value.void))
+        table_of(host).driver.step()
         view = await host.view()
         assert (view.chain, view.next_game.waiting_for) == (old.chain, (liar.name,))
 
@@ -706,11 +718,11 @@ async def test_founder_that_voids_the_draft_is_named(
 async def test_founder_cannot_void_a_table_at_which_it_has_voted(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         anna, ben, carla = await without_carla(group)
-        table, liar = table_of(ben).runtime.table, table_of(ben).place._signatures
+        table, liar = table_of(ben).runtime.table, table_of(ben).member._signatures
         liar.value = replace(liar.value, void=(VoidSignature(liar.value.identity, table.chain_id),))
         resume(carla)
         old = await carla.view()
-        heard = table_of(carla).place._signatures
+        heard = table_of(carla).member._signatures
         await until(lambda: heard.value.is_void(table.descriptor))
         await accept(carla)
         await together(anna, ben, carla, after=old.chain)
@@ -750,7 +762,7 @@ async def test_server_does_not_take_over_a_friends_game_after_a_crash_in_its_mov
         ben.join(await anna.host(replace(PLAN, is_table=True)))
         anna.name = "Anna (table)"
         await start(anna, ben)
-        group_id = table_of(anna).place.group.id
+        group_id = table_of(anna).group.id
         await ben.control.submit((Sit(0), PASS_BET))
         await ben.go_home()
         asked = await anna.view(lambda view: view.next_game.computers == (anna.name,))
@@ -768,7 +780,7 @@ async def test_table_that_was_left_stays_closed_after_its_computer_has_been_a_se
 ) -> None:
     async with party(tmp_path) as group:
         anna, ben = await group.table("Anna", "Ben")
-        group_id = table_of(anna).place.group.id
+        group_id = table_of(anna).group.id
         await ben.control.submit((Sit(0), PASS_BET))
         await ben.go_home()
         moved = await play_on(anna)
@@ -799,9 +811,46 @@ async def test_remover_who_may_have_lost_bets_is_asked_before_the_game_moves(
         (ann.data_dir.require_current().root / WATERMARK_FILE).unlink()  # As in a backup.
         resume(ann)
         await together(ann, mal)
-        place = table_of(ann).place
+        driver = table_of(ann).driver
         await ann.control.call(RemovePlayer("Mal"))
-        await until(lambda: not place._continues_when_suspended)
-        assert place._lobby.click is None
+        await until(lambda: not driver.autopilot.continues_after_removal)
+        assert driver.situation.click is None
         assert (await ann.view(lambda view: view.next_game.is_possible)).next_game.may_lose_bets
         await play_on(ann)
+
+
+async def test_founder_that_cannot_store_its_signature_sends_none_and_closes_its_table(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def fail(*_: object, **__: object) -> None:
+        raise OperatorError("the disk is full")
+
+    async with party(tmp_path) as group:
+        *players, carla = await group.table("Anna", "Ben", "Carla")
+        host, signer = sorted(players, key=lambda player: player.keys.identity.public_key)
+        await carla.go_home()
+        monkeypatch.setattr("node.group.signature_store.write_file", fail)
+        driver = table_of(signer).driver
+        for player in players:
+            await player.view(lambda view: view.next_game.computers == ("Anna", "Ben"))
+            await player.control.call(NextGame())
+        assert "the disk is full" in await signer.error()
+        with pytest.raises(OperatorError, match="the disk is full"):
+            driver.step()  # As a command would, while the table closes.
+        await host.view(lambda view: signer.name in view.offline)
+        assert table_of(host).driver.next_table is None
+
+
+async def test_second_click_on_an_offer_during_the_move_changes_nothing(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        anna, ben, carla = await without_carla(group)
+        resume(carla)
+        old = await carla.view(lambda view: view.offer)
+        table = table_of(carla)
+        await accept(carla)
+        await table.driver.stepped.wait_for(lambda _: table.driver.next_table)
+        # The driver keeps the table's facts after a move, although the inviter's link may close.
+        table.driver.machine.step(replace(table.driver.situation.facts, links=()))
+        assert not table.driver.situation.offers.open
+        await table.member.continue_game("", old.next_game.shown, ())
+        await together(anna, ben, carla, after=old.chain)

@@ -6,37 +6,39 @@ import pytest
 from msgspec.structs import replace
 
 from node.errors import OperatorError
-from node.group.addresses import KEYS_MAX, SEATS_PER_ADDRESS, Addresses, load_addresses
-from node.group.desk import HALL_ARRIVALS_MAX, RETURN_MS, WAITING_MAX, Approves
-from node.group.request_queue import Pool
+from node.group.admission.addresses import KEYS_MAX, SEATS_PER_ADDRESS, Addresses, load_addresses
+from node.group.admission.policy import HALL_ARRIVALS_MAX, RETURN_MS, WAITING_MAX, Approves
+from node.group.admission.request_queue import Pool
 from node.replica.execution import MEMBER_OPERATIONS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import Remove
-from tests.node.group.desks import CODE, LIFETIME_MS, Clerk, Table, entry
+from tests.node.group.approvers import CODE, LIFETIME_MS, Approver, Table, entry
 
 OFFICE = "192.0.2.7"
 
 
-def host(*, in_lobby: bool = False) -> Clerk:
-    (ann,) = Table("Ann", params=CODE).clerks
-    ann.desk.addresses = Addresses()
+def host(*, in_lobby: bool = False) -> Approver:
+    (ann,) = Table("Ann", params=CODE).approvers
+    ann.admission.addresses = Addresses()
     ann.changes = {"seats": 4} if in_lobby else {}
     return ann
 
 
-def arrive(clerk: Clerk, count: int, prefix: str = "p", source: str = "") -> list[str]:
+def arrive(approver: Approver, count: int, prefix: str = "p", source: str = "") -> list[str]:
     """Let phones ask once, each from its own address unless `source` is given."""
     names = (f"{prefix}{number}" for number in range(count))
-    return [clerk.ask(name, 1, source=source or name) for name in names]
+    return [approver.ask(name, 1, source=source or name) for name in names]
 
 
-def asking(clerk: Clerk) -> list[str]:
-    return [each.address for each in clerk.desk.address_views(clerk.venue) if each.is_asking]
+def asking(approver: Approver) -> list[str]:
+    return [
+        each.address for each in approver.admission.address_views(approver.facts) if each.is_asking
+    ]
 
 
-def pass_time(clerk: Clerk, ms: int) -> None:
-    clerk.table.now_ms += ms
-    clerk.desk.expire(clerk.venue, clerk.table.now_ms)
+def pass_time(approver: Approver, ms: int) -> None:
+    approver.table.now_ms += ms
+    approver.admission.expire(approver.facts, approver.table.now_ms)
 
 
 @pytest.mark.parametrize("in_lobby", [False, True])
@@ -46,14 +48,14 @@ def test_phone_beyond_a_party_waits_until_there_is_a_hall(in_lobby: bool) -> Non
     if not in_lobby:
         ann.table.settle()
     assert ann.ask("Eve", 1, invited=False) == ""
-    assert not ann.desk.asks_for_hall(ann.venue)
+    assert not ann.admission.asks_for_hall(ann.facts)
     assert "taken, so Ann has been asked" in ann.ask("late", 1)
-    assert ann.desk.asks_for_hall(ann.venue)
+    assert ann.admission.asks_for_hall(ann.facts)
     pass_time(ann, LIFETIME_MS)
-    assert not ann.desk.asks_for_hall(ann.venue)
-    ann.desk.declines_hall = True
+    assert not ann.admission.asks_for_hall(ann.facts)
+    ann.admission.declines_hall = True
     assert "Ann would have to free one" in ann.ask("late", 1)
-    assert not ann.desk.asks_for_hall(ann.venue)
+    assert not ann.admission.asks_for_hall(ann.facts)
     ann.table.membership.open_hall()
     assert (ann.ask("late", 1), ann.listed[-1]) == ("", "late")
     assert len(ann.listed) == 1 + PARTY_GUESTS_MAX * in_lobby
@@ -72,8 +74,8 @@ def test_phone_that_gets_the_code_in_a_full_lobby_wants_a_hall_until_that_is_dec
     arrive(ann, PARTY_GUESTS_MAX)
     assert (ann.ask("Eve", 1, invited=False), ann.presence.wants_hall) == ("", 0)
     assert (ann.ask("Eve", 1).startswith("held"), ann.presence.wants_hall) == (True, 1)
-    ann.desk.declines_hall = True
-    assert not ann.desk.wants_hall(ann.venue)
+    ann.admission.declines_hall = True
+    assert not ann.admission.wants_hall(ann.facts)
 
 
 def test_waiting_phone_is_not_approved_once_the_party_is_full() -> None:
@@ -81,7 +83,7 @@ def test_waiting_phone_is_not_approved_once_the_party_is_full() -> None:
     ann.ask("late", 1)
     for number in range(PARTY_GUESTS_MAX):
         ann.table.seat_phone(f"p{number}")
-    assert (ann.listed, ann.desk.due_approvals(ann.venue)) == (["late"], [])
+    assert (ann.listed, ann.admission.due_approvals(ann.facts)) == (["late"], [])
 
 
 @pytest.mark.slow
@@ -89,8 +91,8 @@ def test_hall_bounds_its_queue_and_approves_one_block_at_a_time() -> None:
     ann = host()
     ann.table.membership.open_hall()
     assert set(arrive(ann, HALL_ARRIVALS_MAX + 1)) == {""}
-    assert len(ann.desk.waiting) == HALL_ARRIVALS_MAX
-    assert len(ann.desk.due_approvals(ann.venue)) == MEMBER_OPERATIONS_MAX
+    assert len(ann.admission.waiting) == HALL_ARRIVALS_MAX
+    assert len(ann.admission.due_approvals(ann.facts)) == MEMBER_OPERATIONS_MAX
 
 
 def test_address_cannot_fill_the_places_for_uninvited_phones_in_the_lobby_of_a_hall() -> None:
@@ -107,10 +109,10 @@ def test_renewed_request_keeps_its_turn_and_its_name_until_it_expires() -> None:
     ann.ask("Sam#2", 1, invited=False)
     assert ann.ask("Sam", 1) == ann.ask("Tom", 1) == ""
     ann.know(entry("Sam#2", 1))
-    waiting = ann.desk.waiting
-    assert (ann.ask("Sam", 1), ann.desk.waiting) == ("", waiting)
+    waiting = ann.admission.waiting
+    assert (ann.ask("Sam", 1), ann.admission.waiting) == ("", waiting)
     pass_time(ann, LIFETIME_MS)
-    assert ann.desk.waiting == []
+    assert ann.admission.waiting == []
 
 
 def test_full_party_restores_seats_and_gives_away_a_free_one() -> None:
@@ -120,7 +122,7 @@ def test_full_party_restores_seats_and_gives_away_a_free_one() -> None:
     assert ann.ask("p0#2", 1) == ""
     ann.click()
     assert ann.table.settle()[-1] == "p0"
-    assert not ann.desk.asks_for_hall(ann.venue)
+    assert not ann.admission.asks_for_hall(ann.facts)
     assert ann.ask("late", 1).startswith("held")
     ann.table.membership.approve_motion(0, Remove(2), 0)
     assert (ann.ask("late", 1), ann.table.settle()[-1]) == ("", "late")
@@ -128,22 +130,25 @@ def test_full_party_restores_seats_and_gives_away_a_free_one() -> None:
 
 def test_all_voting_computers_ask_for_a_hall_but_only_at_a_full_table() -> None:
     table = Table("Ann", "Bob", params=CODE)
-    ann, bob = table.clerks
+    ann, bob = table.approvers
     claim = {"members": {b"ann": replace(ann.presence, wants_hall=1)}}
-    assert not bob.desk.asks_for_hall(replace(bob.venue, **claim))
+    assert not bob.admission.asks_for_hall(replace(bob.facts, **claim))
     arrive(ann, PARTY_GUESTS_MAX)
     table.settle()
     ann.changes = {"me": None}
     assert ann.ask("late", 1).startswith("held")
-    assert [clerk.desk.asks_for_hall(clerk.venue) for clerk in table.clerks] == [False, True]
+    assert [approver.admission.asks_for_hall(approver.facts) for approver in table.approvers] == [
+        False,
+        True,
+    ]
 
 
 def test_new_table_keeps_the_seats_of_returning_phones_for_a_while() -> None:
     ann, returning = host(), [f"p{number}" for number in range(PARTY_GUESTS_MAX - 2)]
-    ann.desk.clear(ann.roster, [entry(name).identity for name in returning])
+    ann.admission.clear(ann.roster, [entry(name).identity for name in returning])
     assert [bool(answer) for answer in arrive(ann, 3, "new")] == [False, False, True]
     assert ann.ask("new1", 1) == ""
-    assert not ann.desk.asks_for_hall(ann.venue)
+    assert not ann.admission.asks_for_hall(ann.facts)
     assert set(arrive(ann, len(returning) - 1)) == {""}
     ann.table.settle()
     assert "kept" in ann.ask("new2", 1)
@@ -153,7 +158,7 @@ def test_new_table_keeps_the_seats_of_returning_phones_for_a_while() -> None:
 
 def test_no_seat_is_kept_for_a_phone_that_has_returned_through_another_node() -> None:
     ann, returning = host(), [f"p{number}" for number in range(PARTY_GUESTS_MAX - 1)]
-    ann.desk.clear(ann.roster, [entry(name).identity for name in returning])
+    ann.admission.clear(ann.roster, [entry(name).identity for name in returning])
     ann.table.seat_phone("p0")
     pass_time(ann, 0)
     assert ann.ask("new", 1) == ""
@@ -163,7 +168,7 @@ def test_no_seat_is_kept_for_a_phone_that_has_returned_through_another_node() ->
 def test_address_gets_its_seats_only_once(way: str) -> None:
     ann = host(in_lobby=way == "lobby")
     if way == "uninvited":
-        ann.desk.approves = Approves.EVERYONE
+        ann.admission.approves = Approves.EVERYONE
 
     def ask(name: str) -> str:
         return ann.ask(name, 1, source=OFFICE, invited=way != "uninvited")
@@ -171,16 +176,16 @@ def test_address_gets_its_seats_only_once(way: str) -> None:
     for number in range(SEATS_PER_ADDRESS):
         assert (ask(f"p{number}"), asking(ann)) == ("", [])
         if way in {"withdrawing", "uninvited"}:
-            ann.desk.withdraw(entry(f"p{number}").identity)
+            ann.admission.withdraw(entry(f"p{number}").identity)
     if way == "next table":
-        ann.desk.clear(ann.roster)
+        ann.admission.clear(ann.roster)
         pass_time(ann, RETURN_MS)
     assert "joined from your address, so Ann has been asked" in ask("late")
     assert ("late" in ann.listed, asking(ann)) == (False, [OFFICE])
     assert ask("p0") == ann.ask("other", 1, source="192.0.2.8") == ""
-    ann.desk.addresses.set_state(OFFICE, "declined")
+    ann.admission.addresses.set_state(OFFICE, "declined")
     assert (ask("late").startswith("Ann lets no more phones"), asking(ann)) == (True, [])
-    ann.desk.addresses.set_state(OFFICE, "allowed")
+    ann.admission.addresses.set_state(OFFICE, "allowed")
     assert (ask("late"), ask("later"), asking(ann)) == ("", "", [])
 
 
@@ -198,7 +203,7 @@ def test_limit_of_an_address_holds_back_no_key_that_has_played_and_no_restored_s
     arrive(ann, SEATS_PER_ADDRESS, source=OFFICE)
     ann.table.settle()
     ann.know(entry("Gina", 1))
-    ann.desk.set_history(last_phones=[entry("Hal").identity])
+    ann.admission.set_history(last_phones=[entry("Hal").identity])
     assert {ann.ask(device, 1, source=OFFICE) for device in ("Gina", "Hal", "p0#2")} == {""}
     assert ann.ask("Bob", source=OFFICE) == ""
 
@@ -210,42 +215,42 @@ def test_only_a_phone_that_would_get_a_new_seat_counts_for_its_address(in_lobby:
     assert set(arrive(ann, SEATS_PER_ADDRESS, source=OFFICE)) == {""}
     if not in_lobby:
         ann.table.settle()
-    ann.desk.approves = Approves.EVERYONE
+    ann.admission.approves = Approves.EVERYONE
     assert ann.ask("p0#2", 1, source=OFFICE) == ""
-    assert entry("p0#2").identity not in ann.desk.addresses
+    assert entry("p0#2").identity not in ann.admission.addresses
     assert "seat" in ann.ask("p0#3", 1, source=OFFICE)
 
 
 def test_blocked_address_is_refused_with_all_of_its_keys_wherever_they_ask() -> None:
-    ann, bob = Table("Ann", "Bob").clerks
+    ann, bob = Table("Ann", "Bob").approvers
     arrive(ann, 2, source=OFFICE)
     ann.ask("Eve", 1, source=OFFICE, invited=False)
     ann.know(entry("Gina", 1))
-    ann.desk.addresses.set_state(OFFICE, "blocked")
+    ann.admission.addresses.set_state(OFFICE, "blocked")
     pass_time(ann, 0)
     assert bob.ask("p1", 1) == ""
-    assert ann.desk.waiting == ann.requests == []
+    assert ann.admission.waiting == ann.requests == []
     for device, source in ("new", OFFICE), ("Gina", OFFICE), ("p0", "192.0.2.8"):
         assert "removed all phones of your address" in ann.ask(device, 1, source=source)
     assert ann.ask("Carl", source=OFFICE) == ""
-    ann.desk.addresses.set_state(OFFICE, "limited")
+    ann.admission.addresses.set_state(OFFICE, "limited")
     assert ann.ask("new", 1, source=OFFICE) == ""
 
 
 def test_list_names_the_seats_that_share_an_address_however_they_were_approved() -> None:
     table = Table("Ann", "Bob", params=CODE)
-    ann, bob = table.clerks
+    ann, bob = table.approvers
     ann.ask("Gina", 1, source=OFFICE)
     ann.ask("Ivy", 1, source="192.0.2.8")
-    for name, clerk in ("Hal", ann), ("Joe", bob):
+    for name, approver in ("Hal", ann), ("Joe", bob):
         table.settle()
         ann.ask(name, 1, source=OFFICE, invited=False)
-        clerk.click()
+        approver.click()
     table.settle()
     ann.ask("Ivy", 1, source=OFFICE)  # Anybody can repeat the request of a member.
-    (view,) = ann.desk.address_views(ann.venue)
+    (view,) = ann.admission.address_views(ann.facts)
     assert (view.address, view.names) == (OFFICE, ("Gina", "Hal", "Joe"))
-    assert bob.desk.address_views(bob.venue) == ()
+    assert bob.admission.address_views(bob.facts) == ()
 
 
 def test_list_is_bounded_keeps_the_seated_and_fits_its_file(tmp_path: Path) -> None:

@@ -16,11 +16,11 @@ from node.control.requests import DecideAddress, DecideHall, NextGame, RemovePla
 from node.errors import OperatorError
 from node.game.operations import Sit
 from node.game.params import decode_params, encode_params
-from node.group.addresses import SEATS_PER_ADDRESS
-from node.group.desk import Held
-from node.group.reception import WAKES_BURST
-from node.group.request_queue import DeskRequest
-from node.group.seating import NewTable
+from node.group.admission.addresses import SEATS_PER_ADDRESS
+from node.group.admission.policy import Held
+from node.group.admission.request_queue import PendingRequest
+from node.group.join_requests import WAKES_BURST
+from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import NodeOptions
 from node.replica.genesis import Join
 from node.replica.guest_budget import PARTY_GUESTS_MAX
@@ -30,6 +30,7 @@ from node.storage.table_file import load_table, member_of, sign_join
 from node.terminal.script import run_line
 from node.terminal.table_text import member_notices
 from tests.node.group.groups import PARAMS, Player, code_of, end_game, party, start, together
+from tests.node.group.lobbies import visit
 
 pytestmark = pytest.mark.slow
 
@@ -88,7 +89,7 @@ async def test_host_opens_the_hall_in_its_lobby_and_the_others_agree_again(tmp_p
         await run_line(bob.control, "ready")
         await bob.lobby(lambda lobby: lobby.agreement.has_agreed)
         outcomes = [type(await ask(ann, number)) for number in range(PARTY_GUESTS_MAX + 1)]
-        assert outcomes == [DeskRequest] * PARTY_GUESTS_MAX + [Held]
+        assert outcomes == [PendingRequest] * PARTY_GUESTS_MAX + [Held]
         await ann.lobby(lambda lobby: lobby.asks_for_hall)
         await run_line(ann.control, "hall open")
         lobby = await bob.lobby(lambda lobby: decode_params(lobby.params).hall)
@@ -101,10 +102,10 @@ async def test_hall_is_refused_by_a_lobby_or_table_that_has_ended(tmp_path: Path
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
         await ann.host()
-        lobby = await ann.node.place()
+        lobby = await ann.node.driver()
         await start(ann)
         with pytest.raises(OperatorError, match="has just started"):
-            await lobby.decide_hall(approves=True)
+            await lobby.requests.decide_hall(approves=True)
         await end_game(ann)
         with pytest.raises(OperatorError, match="game is over"):
             await ann.control.call(DecideHall("approve"))
@@ -113,7 +114,7 @@ async def test_hall_is_refused_by_a_lobby_or_table_that_has_ended(tmp_path: Path
 async def test_table_without_requests_submits_no_approvals(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         (ann,) = await group.table("Ann")
-        assert not await (await ann.node.at_table()).place._submit_batch()
+        assert not await (await ann.node.at_table()).member._approvals.submit_batch()
 
 
 async def test_address_has_its_seats_once_for_all_games_and_restarts(tmp_path: Path) -> None:
@@ -137,7 +138,9 @@ async def test_address_has_its_seats_once_for_all_games_and_restarts(tmp_path: P
         await seat(ann, [99], in_office)
         table = await ann.node.at_table()
         assert table.view(member=phone(0).identity.public_key).addresses == ()
-        assert b"2001:db8" not in encode(table.place._presence())
+        peer = await visit(group.nursery, table.group.invite(), "Bob")
+        await peer.send(secret=table.group.secret)
+        assert b"2001:db8" not in encode(await peer.hear(lambda seen: seen.sender.addresses))
 
 
 async def test_headless_host_can_raise_the_limit_of_an_address(tmp_path: Path) -> None:
@@ -145,7 +148,7 @@ async def test_headless_host_can_raise_the_limit_of_an_address(tmp_path: Path) -
         ann = await group.player("Ann", options=NodeOptions(seats_per_address=30))
         await ann.host()
         outcomes = [type(await ask(ann, number, in_office)) for number in range(31)]
-        assert outcomes == [DeskRequest] * 30 + [Held]
+        assert outcomes == [PendingRequest] * 30 + [Held]
         await ann.control.call(DecideAddress(OFFICE, "blocked"))
         assert [player.name for player in (await ann.lobby()).players] == ["Ann"]
 
@@ -193,7 +196,7 @@ async def test_other_computers_agree_to_the_removal_of_an_address_with_one_comma
         await run_line(bob.control, notice.split("`")[1])
         view = await cy.view(lambda view: view.players[3].removed)
         assert [p.name for p in view.players if p.guest and not p.removed] == ["guest 99"]
-        (await cy.node.place()).step()
+        (await cy.node.driver()).step()
         assert await code_of(cy) != code
 
 
@@ -233,15 +236,15 @@ def cost_of(action: Callable[[], object]) -> tuple[int, int]:
 
 
 async def costs_of_requests(host: Player) -> dict[str, tuple[int, int]]:
-    place, code = await host.node.place(), await code_of(host)
+    driver, code = await host.node.driver(), await code_of(host)
     await trio.testing.wait_all_threads_completed()  # `tracemalloc` would count their memory.
-    place.step()
-    venue, costs = place.venue(), {}
-    assert venue is not None
+    driver.step()
+    facts, costs = driver.group.admission_facts(), {}
+    assert facts is not None
 
     def receive(envelope: bytes, secret: bytes) -> None:
         for withdraws in (False, False, True):
-            place.reception.receive_phone(
+            driver.requests.receive_phone(
                 envelope, "10.9.9.9", secret, withdraws=withdraws, new_seat=True
             )
 
@@ -254,7 +257,7 @@ async def costs_of_requests(host: Player) -> dict[str, tuple[int, int]]:
     }
     for kind, (number, name, secret) in requests.items():
         keys = phone(number)
-        envelope = sign_join(keys, venue.chain_id, Join(member_of(keys, name), guest=1))
+        envelope = sign_join(keys, facts.chain_id, Join(member_of(keys, name), guest=1))
 
         receive(envelope, secret)  # This fills the caches.
         costs[kind] = cost_of(partial(receive, envelope, secret))
@@ -293,14 +296,14 @@ async def test_phone_that_asks_and_withdraws_causes_few_steps(
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
         await ann.host()
-        place, keys = await ann.node.place(), phone(0)
-        venue, wakes = place.venue(), 0
-        assert venue is not None
-        envelope = sign_join(keys, venue.chain_id, Join(member_of(keys, "Eve"), guest=1))
+        driver, keys = await ann.node.driver(), phone(0)
+        facts, wakes = driver.group.admission_facts(), 0
+        assert facts is not None
+        envelope = sign_join(keys, facts.chain_id, Join(member_of(keys, "Eve"), guest=1))
         mock_clock.rate = 0
         for turn in range(10 * WAKES_BURST):
-            woken = place.group.next_wake()
-            place.reception.receive_phone(envelope, "10.0.0.1", b"", withdraws=bool(turn % 2))
+            woken = driver.group.next_wake()
+            driver.requests.receive_phone(envelope, "10.0.0.1", b"", withdraws=bool(turn % 2))
             wakes += woken.is_set()
         mock_clock.rate = 1
         assert wakes == WAKES_BURST

@@ -9,20 +9,18 @@ from msgspec.structs import replace
 
 from consensus.encoding import digest, encode
 from node.errors import OperatorError
-from node.group.downloads import Downloads
-from node.group.move import Move
+from node.group.next_table.signatures import HEARD_MAX, Signatures
+from node.group.next_table.states import Stopped, Syncing
 from node.group.presence import VOIDED_MAX, Computer, Consent, Presence, Terms
 from node.group.signature_store import FILE_BYTES_MAX, SignatureStore
-from node.group.signatures import HEARD_MAX, Signatures
 from node.group.stored_tables import store_new_table
 from node.replica.genesis import Descriptor, chain_id_of
-from node.replica.membership import Membership
 from node.results.stored_games import delete_files
 from node.storage.config import DataDir
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table
-from tests.node.results.stalled_tables import ResultTable
 from tests.node.tables import make_table
+from tests.stress.group_cluster import GroupNode, seated
 
 OLD = make_table(7)[0]
 KEYS = [member.identity for member in OLD.descriptor.members]
@@ -100,43 +98,46 @@ def test_flood_of_peers_fits_the_file_and_leaves_room_for_own_signatures() -> No
 
 
 def go_back(
-    membership: Membership, signatures: Signatures, *others: Presence, is_leaving: bool = False
+    node: GroupNode, signatures: Signatures, *others: Presence, is_leaving: bool = False
 ) -> Signatures:
-    move = Move(OLD, Downloads(), lambda: signatures)
-    move.set_leaving(is_leaving=is_leaving)
-    return move.go_back(membership, others)
+    now = node.situation
+    table = replace(now.facts.table, present={each.sender.identity: each for each in others})
+    state = Syncing(now.lobby.required_click) if is_leaving else Stopped()
+    facts = replace(now.facts, role=table)
+    return replace(now, state=state, facts=facts, signatures=signatures).signatures_after_release()
 
 
-def at_old_table(count: int) -> tuple[Membership, Signatures, Descriptor, list[Presence]]:
-    """Return the state of a first validator that has signed, and the others, who are suspended."""
-    table = ResultTable(count)
-    descriptor = replace(table.signed_table.descriptor, continues=OLD.chain_id, validators=(0, 1))
-    own, *others = descriptor.members
-    presences = [Presence(Computer(each), OLD.chain_id, is_suspended=1) for each in others]
-    signed = Signatures(identity=own.identity).sign(descriptor)
-    return table.replicas[0].final.membership, signed, descriptor, presences
+def at_old_table(count: int) -> tuple[GroupNode, Signatures, Descriptor, list[Presence]]:
+    """Return a validator, its signature of a move, and the others, who are suspended."""
+    node, *others = seated(*(f"player {number}" for number in range(count)))
+    node.press_continue()
+    old = node.situation.facts.table.table.descriptor
+    voters = (old.members.index(each.own.member) for each in (node, others[0]))
+    descriptor = replace(old, continues=node.chain_id, validators=tuple(sorted(voters)))
+    presences = [Presence(each.own, node.chain_id, is_suspended=1) for each in others]
+    return node, Signatures(identity=node.identity).sign(descriptor), descriptor, presences
 
 
 @pytest.mark.parametrize(("validators", "needed"), [(2, 1), (3, 2), (4, 2), (7, 4)])
 def test_signer_voids_once_it_completes_a_quorum(validators: int, needed: int) -> None:
-    membership, signed, descriptor, others = at_old_table(validators)
+    node, signed, descriptor, others = at_old_table(validators)
     host, *rest = others[:needed]
-    back = go_back(membership, signed, host, *rest)
+    back = go_back(node, signed, host, *rest)
     assert (back.has_left, back.is_void(descriptor)) == (False, True)
     drafting = Consent(Terms("", b""), bytes(16), draft=(descriptor,))
     for away in replace(host, consent=(drafting,)), replace(host, chain_id=bytes(32)):
-        assert go_back(membership, signed, away, *rest) == signed
-    assert go_back(membership, signed, host, *rest, is_leaving=True) == signed
+        assert go_back(node, signed, away, *rest) == signed
+    assert go_back(node, signed, host, *rest, is_leaving=True) == signed
 
 
 @pytest.mark.parametrize(("validators", "may_vote"), [(3, False), (4, True)])
 def test_bound_signer_returns_only_to_a_quorum_that_votes_without_it(
     validators: int, may_vote: bool
 ) -> None:
-    membership, signed, _, others = at_old_table(validators)
-    assert go_back(membership, signed.leave(), *others).has_left
+    node, signed, _, others = at_old_table(validators)
+    assert go_back(node, signed.leave(), *others).has_left
     voting = (replace(each, is_suspended=0) for each in others)
-    assert go_back(membership, signed.leave(), *voting).has_left != may_vote
+    assert go_back(node, signed.leave(), *voting).has_left != may_vote
 
 
 # The files.

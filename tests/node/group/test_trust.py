@@ -1,6 +1,7 @@
 """Removals, forgeries, crashes and new devices, with real nodes (PROTOCOL 15)."""
 
 import shutil
+from itertools import groupby
 from pathlib import Path
 
 import pytest
@@ -17,8 +18,8 @@ from node.control.requests import (
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Roll, Sit
 from node.game.params import encode_params
+from node.group.roles.lobby_host import NewTable
 from node.group.roster import Entry, Roster, save_roster
-from node.group.seating import NewTable
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Joining, NodeOptions
 from node.lifecycle.open_table import OpenTable
@@ -54,7 +55,7 @@ def table_of(player: Player) -> OpenTable:
 
 
 def friends(player: Player) -> list[str]:
-    return sorted(entry.name for entry in table_of(player).place.group.roster.entries)
+    return sorted(entry.name for entry in table_of(player).group.roster.entries)
 
 
 async def restart(player: Player) -> None:
@@ -114,13 +115,13 @@ async def test_key_planted_in_a_forged_result_gains_nothing(tmp_path: Path) -> N
 async def test_roll_that_a_removed_validator_withholds_is_on_hold_until_its_shares_arrive(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.removals.PENDING_ROLL_SECONDS", 1)
+    monkeypatch.setattr("node.group.roles.removals.PENDING_ROLL_SECONDS", 1)
     async with party(tmp_path) as group:
         ann, mal = await group.table("Ann", "Mal")
         old = table_of(ann).runtime
         for player in (ann, mal):  # If Mal's honest node had the shares, it would settle the roll.
             withhold_reveals(table_of(player).runtime, monkeypatch)
-        monkeypatch.setattr(table_of(mal).place._exchange, "supplied", lambda _: [])
+        monkeypatch.setattr(table_of(mal).member._exchange, "supplied", lambda _: [])
         await submit_all(ann.control, Sit(0), PlaceBet(0, CrapsBet.PASS, 0, 100))
         await until(lambda: bool(old.replica.final.beacon.can_close()))
         await submit_all(ann.control, Roll(0))
@@ -354,9 +355,7 @@ async def test_new_laptop_in_a_lobby_replaces_the_old_one_on_the_roster(tmp_path
         lobby = await ann.lobby(lambda lobby: len(lobby.players) == 2)
         assert english(lobby.agreement.notes) == ("Is this Bob, on a new device?",)
         await start(ann, laptop)
-        assert table_of(ann).place.group.roster.entries == (
-            Entry.of(member_of(laptop.keys, "Bob")),
-        )
+        assert table_of(ann).group.roster.entries == (Entry.of(member_of(laptop.keys, "Bob")),)
 
 
 @pytest.mark.parametrize("loss", ["deleted table", "older backup", "everything but the keys"])
@@ -399,7 +398,7 @@ async def test_late_arrival_still_knows_the_others_after_games_alone(tmp_path: P
         await together(ann, bob)
         await bob.view(lambda view: len(view.voters) == 2)
         old = await end_game(ann, bob)
-        identity = table_of(ann).place.group.identity
+        identity = table_of(ann).group.identity
         await ann.control.call(LeaveTable())
         for _ in range(2):
             await bob.view(lambda view: len(view.next_game.computers) == 1)
@@ -407,4 +406,22 @@ async def test_late_arrival_still_knows_the_others_after_games_alone(tmp_path: P
             await together(bob, after=old)
             old = await end_game(bob)
         assert friends(bob) == []
-        assert table_of(bob).place.knows(identity)
+        assert table_of(bob).group.knows(identity)
+
+
+async def test_removed_player_is_told_so_without_a_break_while_the_other_moves_on(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        anna, ben = await group.table("Anna", "Ben")
+        table, shown = table_of(ben), list[tuple[str, ...]]()
+
+        def has_lost_link(_steps: int) -> bool:
+            view = table.view()
+            shown.append(view.next_game.removed_by)
+            assert view.next_game.removed_by or not view.quorum_shortfall
+            return bool(view.quorum_shortfall)
+
+        group.nursery.start_soon(anna.control.call, RemovePlayer("Ben"))
+        await table.driver.stepped.wait_for(has_lost_link)
+        assert [names for names, _ in groupby(shown)] == [(), ("Anna",)]

@@ -12,14 +12,16 @@ from node.errors import OperatorError
 from node.game.game_clock import MINUTE_MS
 from node.game.operations import SetPaused
 from node.game.params import GameParams, encode_params
-from node.group.addresses import Addresses
-from node.group.auto_start import tap_digest
-from node.group.credentials import SeatPass, pass_digest
-from node.group.desk import Desk, Held
+from node.group.admission.addresses import Addresses
+from node.group.admission.credentials import SeatPass, pass_digest
+from node.group.admission.policy import Admission, Held
+from node.group.autopilot.abandonment import EMPTY_MS, IDLE_MS, Abandonment
+from node.group.autopilot.phone_start import tap_digest
+from node.group.autopilot.settings import Unattended
 from node.group.presence import ClusterStatus, Computer, Presence, Terms
+from node.group.roles.first_table import lobby_status
+from node.group.roles.lobby_host import NewTable
 from node.group.roster import Entry
-from node.group.seating import NewTable, lobby_status
-from node.group.unattended import EMPTY_MS, IDLE_MS, Abandonment, Unattended
 from node.lifecycle.node import Hosting, Node, NodeOptions
 from node.network.invite import Invite, parse_invite
 from node.network.public_url import PublicOptions
@@ -34,7 +36,7 @@ from node.storage.table_file import Table, member_of
 from node.texts import Text
 from node.views.lobby import PhoneStart
 from tests.harness.ports import free_ports, occupy
-from tests.node.group.desks import CODE, Clerk, Table as DeskTable, signed
+from tests.node.group.approvers import CODE, Approver, Table as ApproversTable, signed
 from tests.node.group.groups import Player, party
 from tests.node.nodes import until
 from tests.node.processes import read_files
@@ -88,22 +90,22 @@ def test_pause_postpones_the_time_limit_by_its_own_length() -> None:
 
 
 @pytest.fixture
-def clerk() -> Clerk:
-    """The desk of a server."""
-    (clerk,) = DeskTable("Server", params=CODE).clerks
-    clerk.desk = Desk(addresses=Addresses(limit=0), is_unattended=True)
-    return clerk
+def approver() -> Approver:
+    """An unattended server."""
+    (approver,) = ApproversTable("Server", params=CODE).approvers
+    approver.admission = Admission(addresses=Addresses(limit=0), is_unattended=True)
+    return approver
 
 
-def test_enrolled_computer_is_seated_without_a_click(clerk: Clerk) -> None:
-    assert (clerk.ask("Second"), clerk.table.settle()) == ("", ["Second"])
+def test_enrolled_computer_is_seated_without_a_click(approver: Approver) -> None:
+    assert (approver.ask("Second"), approver.table.settle()) == ("", ["Second"])
 
 
-def test_lobby_refuses_a_namesake_and_holds_a_phone_beyond_the_party(clerk: Clerk) -> None:
-    clerk.changes = {"seats": 4}
-    assert {clerk.ask(f"p{number}", 1) for number in range(PARTY_GUESTS_MAX)} == {""}
-    assert clerk.receive(signed("p0#2", 1)) == Text("join_name_reserved", {"name": "p0"})
-    assert clerk.receive(signed("late", 1)) == Held(Text("held_until_next_game"))
+def test_lobby_refuses_a_namesake_and_holds_a_phone_beyond_the_party(approver: Approver) -> None:
+    approver.changes = {"seats": 4}
+    assert {approver.ask(f"p{number}", 1) for number in range(PARTY_GUESTS_MAX)} == {""}
+    assert approver.receive(signed("p0#2", 1)) == Text("join_name_reserved", {"name": "p0"})
+    assert approver.receive(signed("late", 1)) == Held(Text("held_until_next_game"))
 
 
 @asynccontextmanager
@@ -118,7 +120,7 @@ async def server(
         terms=TERMS, games_kept=games_kept, guest_port=guest_port, cluster_secret=cluster_secret
     )
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("node.group.auto_start.COUNTDOWN_MS", 0)
+        patch.setattr("node.group.autopilot.phone_start.COUNTDOWN_MS", 0)
         patch.setattr("node.web.guests.attendance.SILENT_SECONDS", 3_600)  # Nobody reads pings.
         async with hosting_lobby(
             root, options=NodeOptions(unattended=unattended, **options)
@@ -141,10 +143,10 @@ async def seat(host: GuestHost, socket: Socket, keys: Keys, name: str) -> None:
 
 
 async def podium(host: GuestHost) -> PhoneStart:
-    place = host.table.place
-    await place.stepped.wait_for(lambda _: place.next_game.phone_start)
-    assert place.next_game.phone_start is not None
-    return place.next_game.phone_start
+    member = host.table.member
+    await member.driver.stepped.wait_for(lambda _: member.next_game.phone_start)
+    assert member.next_game.phone_start is not None
+    return member.next_game.phone_start
 
 
 async def next_game(host: GuestHost) -> None:
@@ -179,12 +181,12 @@ async def test_cluster_listens_only_to_computers_that_prove_its_secret_and_are_n
 ) -> None:
     async with server(tmp_path, cluster_secret=SECRET, public=PUBLIC) as host:
         await host.start_game()
-        place, other = host.table.place, Computer(member_of(BEN, "Second"))
-        group, entries = place.group, [Entry.of(other.member)]
+        driver, other = host.table.driver, Computer(member_of(BEN, "Second"))
+        group, entries = driver.group, [Entry.of(other.member)]
         assert group.cluster is not None
         group.set_roster(group.roster.approve(entries))
         enrolled = Presence(other, cluster=(ClusterStatus(group.cluster.proof(other.identity)),))
-        assert [*map(place._listens_to, (enrolled, Presence(other)))] == [True, False]
+        assert [*map(group.trusts, (enrolled, Presence(other)))] == [True, False]
         group.set_roster(group.roster.remove(entries))
         assert [*map(group.enrolls, (enrolled, None))] == [False, False]
 
@@ -193,13 +195,13 @@ async def test_node_of_a_cluster_keeps_the_common_address_and_decides_only_on_ad
     tmp_path: Path,
 ) -> None:
     async with server(tmp_path, cluster_secret=SECRET, public=PUBLIC) as host:
-        place = await host.node.place()
+        driver = await host.node.driver()
         with pytest.raises(OperatorError, match="all nodes of a cluster have one address"):
-            place.group.set_public_url("https://other.example.org")
+            driver.group.set_public_url("https://other.example.org")
         with pytest.raises(OperatorError, match="no phone has joined from 'Ann'"):
-            place.decide_address("Ann", "blocked")
-        place.decide_address("192.0.2.7", "blocked")  # Its phones may be at another node.
-        assert place.group.desk.addresses.state_of("192.0.2.7") == "blocked"
+            driver.requests.decide_address("Ann", "blocked")
+        driver.requests.decide_address("192.0.2.7", "blocked")  # Its phones may be at another node.
+        assert driver.group.admission.addresses.state_of("192.0.2.7") == "blocked"
 
 
 @pytest.mark.slow
@@ -207,7 +209,7 @@ async def test_game_ends_once_its_players_have_left_unless_it_is_paused(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     async def is_running_after_a_while() -> bool:
-        stepped = host.table.place.stepped
+        stepped = host.table.driver.stepped
         for _ in range(2):
             await stepped.changed.wait()
         return not host.table.view().ended
@@ -215,8 +217,8 @@ async def test_game_ends_once_its_players_have_left_unless_it_is_paused(
     async with server(tmp_path) as host:
         async with host.socket(ANN) as ann:
             await seat(host, ann, ANN, "Ann")
-            await until(lambda: bool(host.table.place.group.connected_phones()))
-            monkeypatch.setattr("node.group.unattended.EMPTY_MS", 500)
+            await until(lambda: bool(host.table.group.connected_phones()))
+            monkeypatch.setattr("node.group.autopilot.abandonment.EMPTY_MS", 500)
             assert await is_running_after_a_while()
             await host.table.runtime.submit((SetPaused(1),))
         assert await is_running_after_a_while()
@@ -241,7 +243,7 @@ async def test_every_request_that_would_need_the_owner_is_refused_with_its_reaso
             dora = Player(tmp_path, group.nursery, "Dora")
             dora.config = replace(dora.config, listen=LOOPBACK_CONFIG.listen)  # as the server
             await dora.start()
-            dora.node.join(dora.config, parse_invite(host.table.place.link))
+            dora.node.join(dora.config, parse_invite(host.table.group.link))
             assert "seats only phones" in await dora.error()
         assert (host.table.view().join_requests, host.guests) == ((), ["Ann"])
 
@@ -255,7 +257,7 @@ async def test_next_game_has_the_servers_terms_and_frees_only_what_departed_phon
         host.socket(BEN) as ben,
         host.socket(CLEO) as cleo,
     ):
-        group = (await host.node.place()).group
+        group = (await host.node.driver()).group
         async with host.socket(ANN) as ann:
             await seat(host, ann, ANN, "Ann")
         await seat(host, ben, BEN, "Ben")
@@ -279,7 +281,7 @@ async def test_next_game_has_the_servers_terms_and_frees_only_what_departed_phon
 async def test_old_games_and_their_names_go_but_what_a_person_has_opened_stays(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.table_place.ALONE_SECONDS", 0)
+    monkeypatch.setattr("node.group.next_table.situation.ALONE_MS", 0)
     async with server(tmp_path, games_kept=2) as host:
         data_dir = host.node.data_dir
         write_file(archived := tmp_path / "archive" / "old", b"kept", replace=False)
@@ -326,7 +328,7 @@ async def running_at(
 async def test_after_a_reset_the_next_game_is_only_for_phones_with_the_new_link(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("node.group.desk.PARTY_GUESTS_MAX", 2)
+    monkeypatch.setattr("node.group.admission.policy.PARTY_GUESTS_MAX", 2)
     async with (
         server(tmp_path, seats_per_address=2) as host,
         host.socket(ANN) as ann,
@@ -334,7 +336,7 @@ async def test_after_a_reset_the_next_game_is_only_for_phones_with_the_new_link(
     ):
         await seat(host, ann, ANN, "Ann")
         await seat(host, ben, BEN, "Ben")
-        group, old = host.table.place.group, host.invite
+        group, old = host.table.group, host.invite
         group.set_roster(group.roster.approve([Entry(BEN.identity.public_key, "Ben", 1)]))
         await until(lambda: len(group.connected_phones()) == 2)
         group.reset_links()
@@ -343,8 +345,8 @@ async def test_after_a_reset_the_next_game_is_only_for_phones_with_the_new_link(
             reply = await ask(host, socket, keys, name, invite=old)
             assert reply["text"]["code"] == "needs_current_link"
             seat_pass = SeatPass(keys.identity.public_key, keys.sign_link(pass_digest("")), "")
-            assert not group.desk.admits_outsider(
-                host.table.place.venue(), group.roster, group.codes(), b"", seat_pass
+            assert not group.admission.admits_outsider(
+                group.admission_facts(), group.roster, group.codes(), b"", seat_pass
             )
         async with host.socket(CLEO) as cleo:
             assert not (await ask(host, cleo, CLEO, "Cleo"))["held"]
@@ -358,22 +360,23 @@ async def test_restart_does_not_give_phones_with_an_old_link_their_places_back(
 ) -> None:
     async with server(tmp_path) as host, host.socket(ANN) as ann:
         await seat(host, ann, ANN, "Ann")
-        host.table.place.group.reset_links()
+        host.table.group.reset_links()
         data_dir, table = host.node.data_dir, host.table.runtime.table
     async with running_at(data_dir, table, NodeOptions(unattended=Unattended(terms=TERMS))) as node:
-        place, key = await node.place(), ANN.identity.public_key
-        place.group.connected_phones = lambda: (key,)
-        assert key in place.group.desk.addresses
-        place.group.enter(place)  # As for the next game.
-        assert key not in place.group.desk.addresses
+        driver, key = await node.driver(), ANN.identity.public_key
+        driver.group.connected_phones = lambda: (key,)
+        assert key in driver.group.admission.addresses
+        opened = await node.at_table()
+        driver.group.enter(opened.member, None, None, opened.runtime)  # As for the next game.
+        assert key not in driver.group.admission.addresses
 
 
-def test_reset_in_the_lobby_ends_the_invites_of_its_phones(clerk: Clerk) -> None:
-    clerk.changes = {"seats": 4}
-    assert clerk.ask("Pia", 1) == ""
-    clerk.desk.retire_code(clerk.venue)
-    (request,) = clerk.desk.waiting
-    assert not clerk.desk.approves_unasked(clerk.venue, request)
+def test_reset_in_the_lobby_ends_the_invites_of_its_phones(approver: Approver) -> None:
+    approver.changes = {"seats": 4}
+    assert approver.ask("Pia", 1) == ""
+    approver.admission.retire_code(approver.facts)
+    (request,) = approver.admission.waiting
+    assert not approver.admission.approves_unasked(approver.facts, request)
 
 
 async def test_server_takes_only_its_own_port(

@@ -111,7 +111,7 @@ async def test_other_rules_are_reported_only_for_holders_of_the_invite(
         if has_started:
             await start(ann)
         for name, secret in (("stranger", b"x" * 16), ("nearby", b""), ("ben", invite.secret)):
-            assert not (await ann.node.place()).reception.version_text
+            assert not (await ann.node.driver()).requests.version_text
             peer = await visit(group.nursery, invite, name, version=NEWER_RULES)
             assert await peer.ask(replace(invite, secret=secret)) == OTHER_RULES_REFUSAL
         shown = (await ann.view()).version_text if has_started else (await ann.lobby()).warning

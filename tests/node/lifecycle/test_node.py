@@ -15,7 +15,7 @@ from node.control.control_socket import open_control
 from node.control.requests import GetWarnings, NextGame
 from node.errors import NodeEndedError, NoTableError, OperatorError
 from node.game.params import GameParams, encode_params
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import (
     AtHome,

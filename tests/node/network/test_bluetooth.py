@@ -11,7 +11,7 @@ pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 from node.cli.main import run_command
 from node.control.requests import DecideRequest
 from node.game.params import encode_params
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.network.bluetooth import BleLinks, advertised_name, scan_tables
 from node.network.invite import format_invite
 from node.network.mdns import DiscoveredTable

@@ -11,7 +11,7 @@ import trio
 from netsim.model.broker import SimulatedBrokers
 from node.errors import OperatorError
 from node.game.params import encode_params
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.network import path_choice
 from node.network.broker_links import open_rendezvous
 from node.network.channel import PathRank

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from consensus.encoding import encode
 from node.control.requests import GetStandings, NextGame, SetAlias
 from node.game.params import encode_params
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.network.invite import parse_invite
 from node.replica.names import name_key
 from node.results.report import NewDevice

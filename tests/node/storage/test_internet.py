@@ -11,7 +11,7 @@ import segno
 from consensus.encoding import digest, encode
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
-from node.group.seating import NewTable
+from node.group.roles.lobby_host import NewTable
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.network.mdns import parse_advertisement
 from node.storage import release_site
@@ -160,7 +160,7 @@ async def test_advertisements_neither_reveal_nor_name_a_relay(tmp_path: Path) ->
         internet = InternetOptions(enabled=True, relays=CLOSED_RELAYS, stun=("127.0.0.1:1",))
         plan = NewTable(name="friday", params=encode_params(GameParams()), internet=internet)
         assert parse_invite(await anna.host(plan)).relays == CLOSED_RELAYS
-        table = (await anna.node.place()).advertisement("friday", "10.0.0.1:7700")
+        table = (await anna.node.driver()).requests.advertisement("friday", "10.0.0.1:7700")
     assert table is not None
     advertised = table.require_invite()
     assert advertised.secret == b""

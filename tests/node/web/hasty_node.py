@@ -5,5 +5,5 @@ from unittest.mock import patch
 from node.__main__ import main
 
 if __name__ == "__main__":
-    with patch("node.group.table_place.ALONE_SECONDS", 0):
+    with patch("node.group.next_table.situation.ALONE_MS", 0):
         main()

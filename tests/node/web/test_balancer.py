@@ -23,7 +23,7 @@ pytestmark = [pytest.mark.extended, pytest.mark.process, pytest.mark.needs("serv
 
 ALL = range(4)
 MATCH = "--preset", "match", *UNTIMED_OPTIONS
-WAITS_MS = NO_COUNTDOWN | {"unattended.EMPTY_MS": 3_600_000}
+WAITS_MS = NO_COUNTDOWN | {"abandonment.EMPTY_MS": 3_600_000}
 """No game is abandoned while a slow machine restarts a node."""
 
 

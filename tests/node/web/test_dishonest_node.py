@@ -177,8 +177,8 @@ def lying_table(phone: Page, internet: InternetOptions, directory: Path) -> Iter
 
     async def run() -> None:
         async with hosting_lobby(directory, internet, math.inf, UNTIMED) as host:
-            place = await host.node.place()
-            link = site_link(place.internet, place.group.identity, place.group.secret)
+            driver = await host.node.driver()
+            link = site_link(driver.group.internet, driver.group.identity, driver.group.secret)
             started.put((host, link, trio.lowlevel.current_trio_token()))
             await done.wait()
 

@@ -19,7 +19,7 @@ async def test_empty_lobby_of_a_hall_has_a_halls_memory(
         lobby = (await socket.next("app"))["state"]["lobby"]
         if not starts_as_hall:
             assert (lobby["hall"], host.server.budget.bytes_max) == (False, PARTY_BYTES)
-            await (await host.node.place()).decide_hall(approves=True)
+            await (await host.node.driver()).requests.decide_hall(approves=True)
             lobby = (await socket.next("app"))["state"]["lobby"]
         assert (lobby["hall"], host.server.budget.bytes_max) == (True, HALL_BYTES)
 

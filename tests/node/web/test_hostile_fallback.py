@@ -21,7 +21,8 @@ from websockets import Frame, Headers, Opcode, Request, ServerProtocol, State
 
 from consensus.encoding import decode_as, encode
 from node.app.servers import Servers
-from node.group.desk import Approves
+from node.group.admission.policy import Approves
+from node.group.next_table.situation import Situation
 from node.lifecycle.node import Node, NodeOptions
 from node.replica.genesis import Descriptor, Origin, chain_id_of
 from node.storage.config import DataDir, read_config
@@ -374,8 +375,7 @@ def test_page_claims_no_pause_at_a_suspended_host_and_leaves_once_a_fallback_pla
     service = fetch(f"{hostile.guest_url}api/v1/service")[1]
     hostile.forge = lambda state: state.update(service="playing")
     hostile.service = service | {"status": "waiting"}
-    move, stored = table.place._move, table.place._signatures.value
-    with patch.multiple(move, go_back=lambda *_: stored, _signatures=stored.leave):
+    with patch.object(Situation, "is_suspended", True):
         expect(phone.locator("#headline")).to_have_text("No contact with the table.")
         phone.evaluate("import('/net/probes.js').then((m) => m.leaveIfStranded(() => false))")
         wait_until(lambda: hostile.count("GET") > 1)

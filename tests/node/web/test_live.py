@@ -13,8 +13,8 @@ from netsim.tiers.node.live_protocol import RefusedError
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, SetPaused, Sit
-from node.group.credentials import pass_digest
-from node.group.desk import PHONE_REQUEST_MS
+from node.group.admission.credentials import pass_digest
+from node.group.admission.policy import PHONE_REQUEST_MS
 from node.lifecycle.node import NodeOptions
 from node.replica.mempool import AnyOperation, sign_action
 from node.results.inspection import open_store
@@ -84,7 +84,7 @@ async def test_socket_counts_toward_a_seat_only_while_its_phone_has_one(host: Gu
         session.wake()
         assert session._push_payer is not None
         parts += session.client.part, session._push_payer.part
-        await host.table.place.remove("Gus")
+        await host.table.member.remove("Gus")
         while not (await socket.next_view())["players"][1]["removed"]:
             pass
         assert [*parts, session.client.part] == [
@@ -130,7 +130,7 @@ async def test_request_loses_the_share_of_a_removed_seat_before_any_push(host: G
         (session,) = host.server.live.admitted
         parts = [session.client.part]
         session._stop_watching()
-        await host.table.place.remove("Gus")
+        await host.table.member.remove("Gus")
         await until(lambda: host.table.runtime.replica.final.membership.removed_count > 0)
         await socket.call("seat_proof", chain="")
         assert [*parts, session.client.part] == [Part.SEATS, Part.KNOWN]
@@ -286,7 +286,7 @@ async def test_abandoned_socket_does_not_undo_its_phones_later_join_request(
         (session,) = host.server.live.applicants
         await host.ask(GUS, name, withdraw=withdraw)
         session._renew()
-        assert [each.name for each in host.table.place.reception.join_requests()] == names
+        assert [each.name for each in host.table.driver.requests.pending()] == names
         assert (session in host.server.live.applicants) == (names == ["Gus"])
 
 
@@ -402,4 +402,4 @@ async def test_seat_is_no_address_from_which_more_phones_can_join(tmp_path: Path
         for keys in None, GUS:
             async with host.socket(keys) as socket:
                 assert (await socket.call("join", **fields))["held"]
-        assert not host.table.place.reception.join_requests()
+        assert not host.table.driver.requests.pending()

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Callable
+from itertools import dropwhile
 from typing import Any
 
 import msgspec
@@ -142,6 +143,13 @@ def test_computer_can_decline_to_serve_phones_in_the_lobby_and_while_it_waits(sh
     assert take_posted(page) == [["app/phones", {"allows": True}]]
 
 
+RECORD_TEXTS = """() => {
+    window.texts = [];
+    const options = {childList: true, subtree: true, characterData: true, attributes: true};
+    new MutationObserver(() => texts.push(document.body.innerText)).observe(document.body, options);
+}"""
+
+
 def test_pages_tell_the_truth_about_removals(visit: Visit, start_app: Callable[[str], App]) -> None:
     anna, ben = start_app("Anna"), start_app("Ben")
     link = anna.open_lobby(rules=UNTIMED_RULES)["lobby"]["link"]
@@ -161,11 +169,17 @@ def test_pages_tell_the_truth_about_removals(visit: Visit, start_app: Callable[[
     expect(host.locator("#sheet").get_by_text("Ann", exact=True)).to_have_count(1)
     assert anna.call("table")["guest_invite"] not in phone.content()
 
-    anna.call("remove", {"name": "Ben"})
-    # The node notices that the link has closed a moment before it concludes that play has stopped.
-    ben.wait_for_view(lambda view: view["quorum_shortfall"] and view["next_game"]["removed_by"])
     removed = visit(ben.link)
+    removed.get_by_role("button", name="Players").wait_for()
+    removed.evaluate(RECORD_TEXTS)
+    anna.call("remove", {"name": "Ben"})
     shows(removed, "Anna removed you.")
+    ben.wait_for_view(lambda view: view["quorum_shortfall"])  # Anna has moved on.
+    shows(removed, "Anna removed you.")
+    texts = removed.evaluate("window.texts")
+    since = list(dropwhile(lambda text: "Anna removed you." not in text, texts))
+    assert since
+    assert all("Anna removed you." in text and "Waiting for Anna" not in text for text in since)
     expect(removed.get_by_role("button", name=re.compile("Continue|Agree"))).to_have_count(0)
     assert "offline" not in removed.locator("body").inner_text().lower()
     old = ben.call("table")["view"]["chain"]

@@ -8,7 +8,7 @@ from urllib.parse import parse_qs, urlsplit
 import pytest
 from playwright.sync_api import expect
 
-from node.group.credentials import pass_digest
+from node.group.admission.credentials import pass_digest
 from node.storage.keystore import verify_link_signature
 from tests.node.web.apps import roll_once
 from tests.node.web.conftest import Party, Visit

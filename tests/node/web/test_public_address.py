@@ -19,7 +19,7 @@ from node.app.requests import ROUTES
 from node.control.control import Control
 from node.control.requests import NextGame, ResetInvite
 from node.errors import OperatorError
-from node.group.credentials import pass_digest
+from node.group.admission.credentials import pass_digest
 from node.group.open_group import OpenGroup
 from node.group.roster import Entry, load_roster
 from node.network.public_url import parse_proxy, parse_public_url
@@ -295,10 +295,10 @@ async def test_unreadable_store_shows_no_local_path(host: GuestHost, tmp_path: P
 
 
 async def test_public_code_invites_no_computer(host: GuestHost) -> None:
-    group, key = host.table.place.group, MAL.identity.public_key
+    group, key = host.table.group, MAL.identity.public_key
     for code, invites in (host.invite, True), (host.feed.guest_invite, False):
         secret = bytes.fromhex(code)
-        assert group.desk.invites_computer(group.roster, group.codes(), key, secret) == invites
+        assert group.admission.invites_computer(group.roster, group.codes(), key, secret) == invites
 
 
 @pytest.mark.slow
@@ -307,7 +307,7 @@ async def test_removal_keeps_the_link_and_reset_keeps_only_the_seats(host: Guest
     for keys, name in (GUS, "Gus"), (MAL, "Mal"):
         await ask(host, keys, name)
         await host.wait_for_guest(name)
-    await host.table.place.remove("Mal")
+    await host.table.member.remove("Mal")
     assert host.invite != local_code
     assert await is_admitted(host, code)
     await Control(host.node).call(ResetInvite())
@@ -319,16 +319,16 @@ async def test_removal_keeps_the_link_and_reset_keeps_only_the_seats(host: Guest
 
 @pytest.mark.slow
 async def test_only_a_phone_that_nobody_has_removed_needs_no_code(host: GuestHost) -> None:
-    place = host.table.place
+    driver = host.table.driver
     for keys, name in (GUS, "Gus"), (MAL, "Mal"):
         await ask(host, keys, name)
         await host.wait_for_guest(name)
     members = host.table.runtime.replica.final.membership.members
     passes = [pass_of(keys) for keys in (host.node.keys, GUS, MAL)]
     assert [await is_admitted(host, each) for each in passes] == [False, True, True]
-    await place.remove("Mal")
-    await until(lambda: place.group.roster.is_removed(MAL.identity.public_key))
-    place.group.set_roster(place.group.roster.let_back("Mal").remove([Entry.of(members[1])]))
+    await host.table.member.remove("Mal")
+    await until(lambda: driver.group.roster.is_removed(MAL.identity.public_key))
+    driver.group.set_roster(driver.group.roster.let_back("Mal").remove([Entry.of(members[1])]))
     assert [await is_admitted(host, each) for each in passes] == [False, False, False]
 
 
@@ -340,7 +340,7 @@ async def test_pass_counts_only_at_a_table_that_still_has_its_address(
     request = from_outside(host, f"{API}/app", pass_of(GUS))
     assert host.server.visitor(request).address == CLIENT
     with monkeypatch.context() as patch:
-        patch.setattr(host.table.place.group, "place", None)  # As while the group is being opened.
+        patch.setattr(host.table.group, "role", None)  # As while the group is being opened.
         with pytest.raises(OperatorError, match="link"):
             host.server.visitor(request)
     await host.server.set_public_url("https://other.example")
@@ -352,15 +352,15 @@ async def test_pass_counts_only_at_a_table_that_still_has_its_address(
 async def test_no_code_outlasts_its_address_but_a_seat_does(host: GuestHost) -> None:
     await ask(host, GUS, "Gus")
     await host.wait_for_guest("Gus")
-    place, seen = host.table.place, set[str]()
+    driver, seen = host.table.driver, set[str]()
     envelope = (await host.join_fields(MAL, "Mal"))["envelope"]
     for url in OTHER_URL, URL, "", OTHER_URL:
-        if place.group.public_url:
+        if driver.group.public_url:
             seen |= {host.feed.guest_invite, host.invite}
         await host.server.set_public_url(url)
         for code in seen:
-            place.reception.receive_phone(envelope, RELAY, bytes.fromhex(code), withdraws=False)
-            assert [request.uninvited for request in place.reception.join_requests()] == [True]
+            driver.requests.receive_phone(envelope, RELAY, bytes.fromhex(code), withdraws=False)
+            assert [request.uninvited for request in driver.requests.pending()] == [True]
             assert not url or not await is_admitted(host, f"invite={code}")
     assert await is_admitted(host, code_of(host))
     assert await is_admitted(host, pass_of(GUS, OTHER_NAME))
@@ -373,7 +373,7 @@ async def test_new_address_keeps_the_places_in_a_lobby(lobby: GuestHost) -> None
 
 
 async def test_restart_keeps_the_code_only_under_the_same_address(lobby: GuestHost) -> None:
-    group = (await lobby.node.place()).group
+    group = (await lobby.node.driver()).group
 
     def code_after_start(option: str) -> bytes:
         player = replace(group.player, public_url=option)
@@ -404,7 +404,7 @@ async def test_pass_from_a_blocked_address_does_not_outlast_a_reset(lobby: Guest
         # Only a change of the shown lobby makes the server check an idle socket again.
         while len((await socket.next("app"))["state"]["lobby"]["players"]) < 2:
             pass
-        (await lobby.node.place()).decide_address(PROXY, "blocked")
+        (await lobby.node.driver()).requests.decide_address(PROXY, "blocked")
         assert not await is_admitted(lobby, pass_of(MAL))
         assert (await socket.next("error"))["code"] == "needs_link"
 
@@ -426,7 +426,7 @@ async def test_socket_of_a_seat_outlasts_a_reset_but_not_its_removal(host: Guest
         await socket.next("table")
         await Control(host.node).call(ResetInvite())
         assert (await socket.call("join", **await host.join_fields(GUS, "Gus")))["status"] == "done"
-        await host.table.place.remove("Gus")
+        await host.table.member.remove("Gus")
         assert (await socket.next("error"))["code"] == "needs_link"
 
 
@@ -437,9 +437,8 @@ async def test_seat_and_its_socket_outlast_every_moment_of_a_move(host: GuestHos
     old, key = host.table, GUS.identity.public_key
     async with outside_socket(host, f"{pass_of(GUS)}&key={key.hex()}") as socket:
         slot = (await socket.next_view())["me"]
-        signatures = old.place._signatures
-        signatures.set(signatures.value.leave())
-        vars(old.place._move).update(go_back=lambda *_: signatures.value)
+        signatures = old.member._signatures
+        signatures.set(signatures.value.leave())  # A sole validator never takes that back.
         await until(lambda: old.view().next_game.is_possible)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(Control(host.node).call, NextGame())
@@ -483,7 +482,7 @@ async def test_pages_policy_does_not_repeat_the_host_that_a_proxy_has_set(host: 
 
 
 async def test_proxy_is_refused_until_the_address_is_entered(host: GuestHost) -> None:
-    roster = host.node.data_dir.roster(host.table.place.group.id)
+    roster = host.node.data_dir.roster(host.table.group.id)
     assert load_roster(roster).public_url == URL
     await host.server.set_public_url("")
     assert not load_roster(roster).public_url

@@ -14,8 +14,8 @@ from tests.node.web.staged_matches import SHORTEST
 
 pytestmark = pytest.mark.extended
 
-ENDLESS_COUNTDOWN = {"auto_start.COUNTDOWN_MS": 600_000}
-ENDLESS_PODIUM = {"auto_start.COUNTDOWN_MS": 0, "auto_start.PODIUM_COUNTDOWN_MS": 600_000}
+ENDLESS_COUNTDOWN = {"phone_start.COUNTDOWN_MS": 600_000}
+ENDLESS_PODIUM = {"phone_start.COUNTDOWN_MS": 0, "phone_start.PODIUM_COUNTDOWN_MS": 600_000}
 RECORD_HEADINGS_JS = """() => {
   window.headings = new Set();
   const record = () => headings.add(document.querySelector("#lobby h1")?.textContent);

@@ -1,0 +1,76 @@
+"""What the machine asks its driver to do.
+
+The driver performs a step's effects in order, and before it sends a presence or lets the node vote.
+If an effect fails, the driver must not use the machine again.
+"""
+
+import enum
+from collections.abc import Sequence
+from typing import TypeAlias
+
+import msgspec
+
+from node.group.next_table.offers import Offer
+from node.group.next_table.signatures import Signatures
+from node.group.next_table.states import State
+from node.group.roster import Entry
+from node.network.address_book import AddressEntry
+from node.storage.table_file import Table
+from node.texts import Wording
+
+
+class LogTransition(msgspec.Struct, frozen=True):
+    """Log a change of state."""
+
+    old: State
+    new: State
+    reason: enum.StrEnum
+
+
+class StoreSignatures(msgspec.Struct, frozen=True):
+    """Durably store the node's signatures, which the next `TableFacts` must have."""
+
+    signatures: Signatures
+
+
+class StoreFoundedTable(msgspec.Struct, frozen=True):
+    """Store a table that this node has founded, and make it the current one (PROTOCOL 15.4).
+
+    Attributes:
+        table: The table.
+        phones: The phones that the click has approved. They join the roster with the founders.
+        new: The devices that the click has recognized as the people whose names they have.
+    """
+
+    table: Table
+    phones: Sequence[Entry]
+    new: Sequence[Entry]
+
+
+class StoreJoinedTable(msgspec.Struct, frozen=True):
+    """Store a table that has admitted this node, and make it the current one (PROTOCOL 15.5).
+
+    `offer` is None if the node has followed an invite.
+    """
+
+    table: Table
+    members: Sequence[AddressEntry]
+    offer: Offer | None = None
+
+
+class ReopenTable(msgspec.Struct, frozen=True):
+    """Make a stored table the current one."""
+
+    table: Table
+
+
+class ReportFailedJoin(msgspec.Struct, frozen=True):
+    """Report why this node could not join another table."""
+
+    problem: Wording
+
+
+Effect: TypeAlias = (
+    LogTransition | StoreSignatures | StoreFoundedTable | StoreJoinedTable | ReopenTable
+    | ReportFailedJoin
+)  # fmt: skip

@@ -1,0 +1,225 @@
+"""Which of the group's other tables a node offers to its player (PROTOCOL 15.5).
+
+The player may move to another table of the same game if `branches` allows that. If the node cannot
+play with other computers at its own table, the player may also join another game.
+"""
+
+from collections.abc import Iterable, Mapping
+from typing import Self
+
+import msgspec
+from msgspec.structs import replace
+
+from consensus.encoding import digest, encode
+from node.group.next_table.branches import Branch, Meeting
+from node.group.next_table.facts import Facts, OtherTable
+from node.group.next_table.signatures import Signatures
+from node.texts import Text, Wording
+from node.views.next_game import OfferView
+from node.views.wording import as_sentence
+
+FAILED_OFFER_MS = 30_000
+"""How long a peer's table is not offered to the player after an attempt to join it has failed.
+
+Otherwise `continue` would keep trying to join that table instead of starting a new one.
+"""
+DECLINED_OFFER_MS = 300_000
+"""How long a peer's table is not offered to the player again after they have declined to join it.
+
+That is long enough to agree on a next game without that peer.
+"""
+
+
+class Offer(msgspec.Struct, frozen=True, kw_only=True):
+    """A table that the player can move to.
+
+    Attributes:
+        inviter: The identity key of a computer at that table.
+        meeting: How the table relates to the node's own, or None if it has another game.
+        result: The id of the result of the node's own game that the move confirms, or empty.
+    """
+
+    inviter: bytes
+    chain_id: bytes
+    view: OfferView
+    meeting: Meeting | None = None
+    result: bytes = b""
+
+    @property
+    def id(self) -> bytes:
+        """A hash of what the player agrees to. It is the same for every inviter."""
+        terms = tuple(map(str, self.view.terms))
+        return digest("offer", encode((self.chain_id, self.result, terms)))
+
+    @property
+    def replaces_own_table(self) -> bool:
+        """True if joining means that the node's own game counts at another table from now on."""
+        return self.meeting is not None or bool(self.result)
+
+
+class Offers(msgspec.Struct, frozen=True, kw_only=True):
+    """The other tables that matter to the player.
+
+    Attributes:
+        open: Those that the player can move to, the best first.
+        declined: The names of the players whose tables are not offered, because of a Cancel.
+        rivals: The names of the players at competing branches of this game that are not offered.
+    """
+
+    open: tuple[Offer, ...] = ()
+    declined: tuple[str, ...] = ()
+    rivals: tuple[str, ...] = ()
+
+    def include(self, chosen: Offer) -> bool:
+        """Return True if the inviter still offers a table, and it discards no more than before."""
+        return any(
+            (offer.inviter, offer.chain_id) == (chosen.inviter, chosen.chain_id)
+            and (offer.meeting is None or offer.view.discards <= chosen.view.discards)
+            for offer in self.open
+        )
+
+
+class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
+    """What a node remembers of earlier offers. Each mapping is by a peer's identity key.
+
+    Attributes:
+        declined_until_ms: Until when the player does not want to be offered the peer's table.
+        failed_until_ms: Until when the peer's table is not offered, because joining it has failed.
+        failure: A sentence on the last such failure, or "".
+        bound_for: The table that the peer is joining. A moving computer has no link for a while.
+    """
+
+    declined_until_ms: Mapping[bytes, int] = {}
+    failed_until_ms: Mapping[bytes, int] = {}
+    failure: Wording = ""
+    bound_for: Mapping[bytes, bytes] = {}
+
+    def declining(self, offers: Iterable[Offer], now_ms: int) -> Self:
+        """Return the memory after the player has said no to `offers`."""
+        declined = {offer.inviter: now_ms + DECLINED_OFFER_MS for offer in offers}
+        return replace(self, declined_until_ms={**self.declined_until_ms, **declined}, failure="")
+
+    def reconsidering(self) -> Self:
+        """Return the memory without the player's declines."""
+        return replace(self, declined_until_ms={})
+
+    def failing(self, offer: Offer, reason: Wording, now_ms: int) -> Self:
+        """Return the memory after an attempt to join the table of `offer` has failed."""
+        failed = {**self.failed_until_ms, offer.inviter: now_ms + FAILED_OFFER_MS}
+        detail = as_sentence(reason) if isinstance(reason, str) else reason
+        failure = Text("rejoin_failed", {"detail": detail})
+        return replace(self, failed_until_ms=failed, failure=failure)
+
+    def recent_failure(self, now_ms: int) -> Wording:
+        """Return `failure` for as long as a table is not offered because of one, and then ""."""
+        return self.failure if any(now_ms < ms for ms in self.failed_until_ms.values()) else ""
+
+    def hearing(self, facts: Facts, *, is_joining: bool) -> Self:
+        """Return the memory with the tables that the peers say they are joining.
+
+        A node that `is_joining` another table itself turns away those that come to its own.
+        """
+        bound_for, own = dict(self.bound_for), facts.table.table.chain_id
+        for identity, presence in facts.heard.items():
+            is_turned_away = is_joining and presence.joins == own
+            if presence.joins and not is_turned_away and facts.known_name(identity):
+                bound_for[identity] = presence.joins
+            elif bound_for.get(identity) != presence.chain_id:
+                bound_for.pop(identity, None)
+        return replace(self, bound_for=bound_for)
+
+
+def find_offers(
+    facts: Facts, own: Branch, signatures: Signatures, memory: OfferMemory, *, has_company: bool
+) -> Offers:
+    """Sort the group's other tables for a node that is at the table `own`.
+
+    `has_company` is True if the node can play there with another computer.
+    """
+    offers, rivals = list[Offer](), set[str]()
+    locations = {identity: presence.chain_id for identity, presence in facts.heard.items()}
+    locations |= {**memory.bound_for, facts.own.identity: own.chain_id}
+    for other in facts.table.other_tables:
+        if is_void(other, signatures):
+            continue
+        has_failed = _lasts(memory.failed_until_ms, other.inviter, facts.now_ms)
+        is_open = other.may_enter and not has_failed
+        if other.branch.game == own.game:
+            meeting = _meeting(facts, own, other.branch, locations)
+            if is_open and meeting.is_offered:
+                offers.append(_offer_of_same_game(facts, other, meeting))
+            elif meeting.is_rival:
+                rivals.add(facts.known_name(other.inviter))
+        elif is_open and other.branch.is_live and not has_company:
+            offers.append(_offer_of_other_game(facts, other, own))
+    declined = [o for o in offers if _lasts(memory.declined_until_ms, o.inviter, facts.now_ms)]
+    rivals |= {facts.known_name(offer.inviter) for offer in declined if offer.meeting}
+    wanted = (offer for offer in offers if offer not in declined)
+    return Offers(
+        open=tuple(sorted(wanted, key=_preference, reverse=True)),
+        declined=tuple(sorted({facts.known_name(offer.inviter) for offer in declined})),
+        rivals=tuple(sorted(rivals)),
+    )
+
+
+def is_void(other: OtherTable, signatures: Signatures) -> bool:
+    """Return True if a table needs a void signature, and so can never play (PROTOCOL 15.6)."""
+    descriptor = other.branch.descriptor
+    if other.has_block:
+        return False
+    has_given_up = signatures.has_given_up(descriptor) and not other.may_have_voted
+    return has_given_up or signatures.is_void(descriptor)
+
+
+def _lasts(until_ms: Mapping[bytes, int], identity: bytes, now_ms: int) -> bool:
+    return now_ms < until_ms.get(identity, now_ms)
+
+
+def _meeting(facts: Facts, own: Branch, other: Branch, locations: Mapping[bytes, bytes]) -> Meeting:
+    table = facts.table
+    members = table.membership.members if other.origin_in(own) else table.first_members
+    computers = {m.identity: m.nickname for m in members if not (m.guest or m.removed)}
+    return Meeting(
+        own=own, other=other, height=table.height, computers=computers, locations=locations
+    )
+
+
+def _names_at(facts: Facts, other: OtherTable) -> tuple[str, ...]:
+    # The sender can list any names, so add its own, which Remove needs.
+    there = (key for key, peer in facts.heard.items() if peer.chain_id == other.branch.chain_id)
+    known = map(facts.known_name, (other.inviter, *there))
+    return tuple(sorted({*facts.heard[other.inviter].online, *known} - {""}))
+
+
+def _sentences(facts: Facts, meeting: Meeting) -> tuple[Text, ...]:
+    is_unchecked = facts.table.has_lost_records
+    return meeting.sentences() + ((Text("offer_unchecked"),) if is_unchecked else ())
+
+
+def _offer_of_same_game(facts: Facts, other: OtherTable, meeting: Meeting) -> Offer:
+    view = OfferView(
+        _names_at(facts, other), _sentences(facts, meeting), is_finished=other.branch.is_finished,
+        discards=meeting.discards, is_smaller=meeting.lead < 0,
+    )  # fmt: skip
+    return Offer(inviter=other.inviter, chain_id=other.branch.chain_id, view=view, meeting=meeting)
+
+
+def _offer_of_other_game(facts: Facts, other: OtherTable, own: Branch) -> Offer:
+    terms, result = [Text("offer_other_game")], b""
+    if len(other.branch.dealers) == 1:
+        terms.append(Text("offer_house", {"name": other.branch.dealers[0]}))
+    if other.missed is not None and not own.is_finished:
+        meeting = _meeting(facts, own, replace(other.missed.branch, is_finished=True), {})
+        if meeting.is_offered:
+            terms += Text("offer_missed_result"), *_sentences(facts, meeting)
+            result = other.missed.id
+    view = OfferView(_names_at(facts, other), tuple(terms))
+    return Offer(inviter=other.inviter, chain_id=other.branch.chain_id, view=view, result=result)
+
+
+def _preference(offer: Offer) -> tuple[bool, int, int]:
+    """Prefer a table that is not stalled, then one with more computers, then a later one."""
+    if offer.meeting is None:
+        return True, len(offer.view.names), 0
+    other = offer.meeting.other
+    return other.is_live or other.is_finished, len(offer.view.names), len(other.lineage)

@@ -1,0 +1,122 @@
+"""Finds and checks the other tables at which a node's group is playing (PROTOCOL 15.5).
+
+`next_table/offers.py` decides which of them are offered to the player.
+"""
+
+from collections.abc import Callable
+from contextlib import suppress
+from weakref import WeakKeyDictionary
+
+import trio
+
+from node.errors import OperatorError
+from node.group.next_table.branches import Branch
+from node.group.next_table.facts import MissedResult, OtherTable
+from node.group.next_table.offers import Offer
+from node.group.next_table.signatures import needed_founders
+from node.group.next_table.situation import Situation
+from node.group.open_group import OpenGroup
+from node.group.peers import Peer
+from node.group.presence import Presence
+from node.group.roles.own_history import OwnHistory, has_final_block
+from node.group.stored_tables import has_run, may_have_run
+from node.network import mdns
+from node.proofs.checkpoint import Checkpoint
+from node.runtime.runtime import ProtocolRuntime
+from node.storage.table_file import Table
+from node.texts import Text
+from transport.base import parse_address
+
+SEARCH_DELAY_SECONDS = 6.0
+"""The delay before a node first searches the LAN for other tables of its group.
+
+It is also the pause between searches while the node's table has no quorum.
+"""
+SEARCH_SECONDS = 30.0
+"""The pause between searches of the LAN for the group's other tables.
+
+It applies if the node's own table has ended, or if the node plays there alone.
+"""
+
+
+class OtherTables:
+    """The group's other tables, as a node sees them from the table that `runtime` runs."""
+
+    def __init__(self, group: OpenGroup, runtime: ProtocolRuntime) -> None:
+        """Start without having heard of another table."""
+        self._group, self._runtime = group, runtime
+        self._history = OwnHistory(group, runtime)
+        self._tables = WeakKeyDictionary[Peer, Table | None]()  # Verified once for each link.
+
+    def read(self) -> list[OtherTable]:
+        """Return the table of each known computer that is linked and at another table."""
+        found = []
+        for identity, (peer, presence) in self._group.peers.heard().items():
+            is_at_table = presence.table and (presence.dealers or presence.online)
+            if peer.is_member or not (is_at_table and self._group.knows(identity)):
+                continue
+            if (table := self._verified(peer, presence)) is None:
+                continue
+            if not presence.is_finished or self._history.has_ended(table.chain_id):
+                branch = Branch(
+                    chain_id=table.chain_id, descriptor=table.descriptor, dealers=presence.dealers,
+                    is_live=bool(presence.online), is_finished=bool(presence.is_finished),
+                )  # fmt: skip
+                found.append(self._with_history(identity, branch))
+        return found
+
+    def _verified(self, peer: Peer, presence: Presence) -> Table | None:
+        if peer not in self._tables:
+            (signed,) = presence.table
+            sent = Table(signed.descriptor, signed.accepts, signed.addresses)
+            is_valid = sent.chain_id != self._runtime.table.chain_id and not sent.validate()
+            self._tables[peer] = sent if is_valid else None
+        return self._tables[peer]
+
+    def _with_history(self, inviter: bytes, branch: Branch) -> OtherTable:
+        """Add what this node's own files say about a table."""
+        history, own = self._history, self._runtime.table
+        game, missed = own.descriptor.continues or own.chain_id, None
+        if branch.game == game:
+            may_enter = history.may_enter(branch)
+        else:  # A game that this node has played can be checked only from its own table of it.
+            may_enter = not history.has_played(branch)
+            if may_enter and branch.is_live and (found := history.missed_result(game, inviter)):
+                missed = MissedResult(found[0].id, found[1])
+        is_needed = self._group.identity in needed_founders(branch.descriptor)
+        return OtherTable(
+            inviter=inviter, branch=branch, may_enter=may_enter, missed=missed,
+            has_block=has_final_block(self._group.results, branch.descriptor),
+            may_have_voted=is_needed and may_have_run(self._group.player.data_dir, branch.chain_id),
+        )  # fmt: skip
+
+    def check(self, offer: Offer, table: Table, checkpoint: Checkpoint | None) -> None:
+        """Raise `OperatorError` unless `table` is that of `offer`, and is safe to join."""
+        if table.chain_id != offer.chain_id:
+            raise OperatorError(Text("offer_changed"))
+        if checkpoint is None:
+            return
+        if offer.meeting is None:
+            self._history.check_new_game(checkpoint)
+        elif not has_run(self._group.player.data_dir, table.chain_id):
+            self._history.check_start(table.descriptor, checkpoint)
+
+    async def search_lan(self, nursery: trio.Nursery, situation: Callable[[], Situation]) -> None:
+        """Look for the group's known computers on the LAN by mDNS, and dial those without a link.
+
+        The search repeats until cancelled, but is skipped while the table is running and another
+        member is connected.
+        """
+        group, runtime = self._group, self._runtime
+        await trio.sleep(SEARCH_DELAY_SECONDS)
+        while True:
+            is_alone = not situation().has_company
+            if is_alone and mdns.lan_address(runtime.bound_addresses[0]) is not None:
+                with suppress(OperatorError):
+                    for invite in await mdns.browse_invites(runtime.table.descriptor.group):
+                        is_linked = invite.host in {group.identity, *group.peers.heard()}
+                        if group.knows(invite.host) and not is_linked:
+                            address = parse_address(invite.addresses[0])
+                            nursery.start_soon(runtime.mesh.dial_group_member, invite.host, address)
+            is_stalled = not (situation().is_live or runtime.replica.final.membership.has_ended)
+            await trio.sleep(SEARCH_DELAY_SECONDS if is_stalled else SEARCH_SECONDS)
