@@ -37,7 +37,7 @@ def summarize(report: Path) -> str:
 def run_suite(arguments: Sequence[str]) -> int:
     """Run pytest under Wine, without the simulated operating system, and return its exit code."""
     options = (f"--junit-xml={wine.windows_path(REPORT)}", "-p", "no:cacheprovider", "--real-os")
-    with subprocess.Popen(
+    with wine.server(has_mount_manager=False), subprocess.Popen(
         [*wine.PYTHON, *PYTEST, *options, *arguments], cwd=ROOT, env=wine.environment(),
         stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, bufsize=0,
     ) as pytest:  # fmt: skip
@@ -57,17 +57,17 @@ def run_on_linux(module: str) -> int:
 def main(arguments: Sequence[str]) -> int:
     wine.install()
     REPORT.unlink(missing_ok=True)
-    with wine.server(has_mount_manager="--standalone" in arguments):
-        if not arguments:
-            codes = [run_suite(["-n", "logical", "--dist", "worksteal"])]
-            codes.append(run_on_linux("mixed_table.py"))
-        elif "--mixed-table" in arguments:
-            codes = [run_on_linux("mixed_table.py")]
-        elif "--standalone" in arguments:
+    if not arguments:
+        codes = [run_suite(["-n", "logical", "--dist", "worksteal"])]
+        codes.append(run_on_linux("mixed_table.py"))
+    elif "--mixed-table" in arguments:
+        codes = [run_on_linux("mixed_table.py")]
+    elif "--standalone" in arguments:
+        with wine.server():
             wine.build_standalone()
-            codes = [run_on_linux("standalone.py")]
-        else:
-            codes = [run_suite(arguments)]
+        codes = [run_on_linux("standalone.py")]
+    else:
+        codes = [run_suite(arguments)]
     if REPORT.exists():
         print(summarize(REPORT))
     return int(any(codes))

@@ -113,6 +113,13 @@ class Computer:
         return [peer["transport"] for peer in peers if peer["transport"]]
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _wine_server() -> Iterator[None]:
+    """Run Wine's server in the private network that the session has entered."""
+    with wine.server(has_mount_manager=False):
+        yield
+
+
 @pytest.fixture
 def computers(tmp_path: Path, transport: str) -> Iterator[list[Computer]]:
     """A Windows computer and three Linux computers, between which only `transport` works."""

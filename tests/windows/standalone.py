@@ -51,6 +51,13 @@ CHECK_SECONDS = 0.1
 Commands = dict[str, tuple[str, ...]]
 
 
+@pytest.fixture(scope="module", autouse=True)
+def _wine_server() -> Iterator[None]:
+    """Run Wine's server in the private network that the session has entered."""
+    with wine.server():
+        yield
+
+
 @pytest.fixture
 def commands(tmp_path: Path, tmp_path_factory: pytest.TempPathFactory) -> Commands:
     """The command that starts each system's file. Both can use the files in `tmp_path`."""

@@ -93,20 +93,28 @@ def install() -> None:
 def server(*, has_mount_manager: bool = True) -> Iterator[None]:
     """Keep Wine's server running between commands. Afterward, end all processes of `PREFIX`.
 
+    The server creates the sockets of all Windows programs, in its own network namespace. Tests on
+    Linux have a private one, so they must start the server themselves, in a fixture.
+
     Each `stat` call waits for Wine's mount manager, so Python starts much faster without it. The
     standalone file needs it to find its own path.
     """
     # Wine derives a new file's access rights from its mode. A Windows profile is private.
     os.umask(0o077)
-    # The first command fails if the server of an interrupted run is still there, which is fine.
-    subprocess.run(["wineserver", "--persistent"], env=environment(), check=False)
+    _stop_server()  # An interrupted run may have left one in another network namespace.
+    _run("wineserver", "--persistent")
     try:
         # Otherwise the first test would start Wine's services, and they would keep its pipes open.
         _run("wineboot", quiet=True, also_disabled=() if has_mount_manager else ("mountmgr.sys",))
         yield
     finally:
-        _run("wineserver", "--kill")
-        _run("wineserver", "--wait")
+        _stop_server()
+
+
+def _stop_server() -> None:
+    # The first command fails if no server is running, which is fine.
+    subprocess.run(["wineserver", "--kill"], env=environment(), check=False)
+    _run("wineserver", "--wait")
 
 
 def build_standalone() -> None:
