@@ -20,6 +20,7 @@ import sysconfig
 import tempfile
 import time
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from pathlib import Path
 from typing import NamedTuple
 
@@ -62,15 +63,18 @@ def measure_until_link(*command: str | Path, **environment: str) -> Seconds:
         start = time.perf_counter()
         with subprocess.Popen(
             [*command, "app", "--no-browser", "--data", Path(directory, "data")],
-            env={**os.environ, "PYTHONDONTWRITEBYTECODE": "", **environment},
+            # On Windows, a terminated launcher leaves its unpacked files in `TMP`.
+            env={**os.environ, "PYTHONDONTWRITEBYTECODE": "", "TMP": directory, **environment},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL,
         ) as app:  # fmt: skip
             if not any(b"http://" in line for line in app.stdout or ()):
                 sys.exit(f"{command[0]} printed no link")
             launcher = psutil.Process(app.pid)
             seconds = Seconds(time.perf_counter() - start, sum(launcher.cpu_times()[:2]))
-            # The app may be the child of a launcher, which then cleans up and exits by itself.
-            [launcher, *launcher.children(recursive=True)][-1].terminate()
+            # The app may be the child of a launcher, and may briefly run `ldconfig` as its own.
+            for process in (launcher, *launcher.children(recursive=True)):
+                with suppress(psutil.NoSuchProcess):
+                    process.terminate()
             app.communicate()
     return seconds
 

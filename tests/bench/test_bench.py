@@ -13,6 +13,7 @@ from bench.commit import distribute_clients, find_targets, main, parse_arguments
 from bench.commit_node import SESSIONS
 from bench.commit_workloads import VARIED_BETS, WORKLOADS
 from bench.measures import medians, probe_fsync_ms, quantile
+from bench.startup import measure_until_link
 from bench.table import PARAMS
 from bench.targets import Target, exit_if_missed
 from consensus.encoding import ENCODING_CACHE_SIZE
@@ -21,6 +22,16 @@ from node.game.registry import CRAPS
 from node.game.state import GameState
 
 ROOT = Path(__file__).parent.parent.parent
+APP_WITH_A_CHILD = """
+import pathlib, socket, subprocess, sys
+server = socket.create_server(("127.0.0.1", 0))
+child = subprocess.Popen([sys.executable, "-P", "-c", "open(0).read()"], stdin=subprocess.PIPE)
+print("http://127.0.0.1", flush=True)
+child.wait()
+pathlib.Path(sys.argv[1]).touch()
+"""
+"""Prints a link, and creates the file in its first argument if it outlives its child."""
+LAUNCHER = "import subprocess, sys; subprocess.run(sys.argv[1:])"
 
 
 def run_benchmark(*arguments: str) -> dict[str, object]:
@@ -60,6 +71,17 @@ def test_runtime_benchmark_measures_the_largest_table_and_fails_if_it_misses_its
     assert result["sessions"] == 1_000
     assert result["players"] == 1_000
     assert result["block_operations"] == 1_000
+
+
+@pytest.mark.process
+@pytest.mark.parametrize("has_launcher", [False, True])
+def test_startup_benchmark_stops_an_app_that_has_a_child(
+    tmp_path: Path, *, has_launcher: bool
+) -> None:
+    python, outlived = (sys.executable, "-P", "-c"), tmp_path / "outlived"
+    launcher = (*python, LAUNCHER) if has_launcher else ()
+    measure_until_link(*launcher, *python, APP_WITH_A_CHILD, outlived)
+    assert not outlived.exists()
 
 
 def test_benchmark_exits_only_beyond_a_target_and_names_each_miss() -> None:
