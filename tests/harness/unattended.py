@@ -161,12 +161,21 @@ class Cluster:
 
 
 async def take_seat(guest: Guest) -> Json:
-    """Ask for the next game if the last has ended, as the page does. Return the view in a seat."""
-    phone = guest.phone
-    view = await guest.see(lambda view: not view["ended"] or view["next_game"].get("phone_start"))
-    if view["ended"]:
-        with suppress(RefusedError):  # Another phone's tap has already started the game.
-            await phone.tap_start(view["next_game"]["phone_start"]["id"])
+    """Ask for the next game if the last has ended, and return the view in a seat.
+
+    Like the page, the phone asks once for each id of the podium. A node that loses its quorum
+    forgets the taps, and shows a new id when the quorum is back.
+    """
+    asked: set[str] = set()
+
+    def has_news(view: Json) -> bool:
+        start = view["next_game"].get("phone_start")
+        return not view["ended"] or bool(start and start["id"] not in asked)
+
+    while (view := await guest.see(has_news))["ended"]:
+        asked.add(start_id := view["next_game"]["phone_start"]["id"])
+        with suppress(RefusedError):  # The game has started, or the node has lost its quorum.
+            await guest.phone.tap_start(start_id)
     await guest.sit()
     return await guest.see()
 
