@@ -264,7 +264,8 @@ async def test_remover_does_not_continue_without_a_member_that_has_only_just_con
         await ann.view(lambda view: view.next_game.computers)
         if identity not in anns_group.peers.heard():  # Cy may have sent a newer one since.
             peer.presence = presence
-        await cy.view(lambda view: view.next_game.offer)
+        # If Cy clicked before the screen lists Mal's computer, it would ask again about Mal.
+        await cy.view(lambda view: view.next_game.offer and view.next_game.without)
         await cy.agree()
         assert player_names(await together(ann, cy, after=old)) == ["Ann", "Cy"]
 
