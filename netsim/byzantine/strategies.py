@@ -8,9 +8,9 @@ from msgspec.structs import replace
 from typing_extensions import override
 
 from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envelope
-from consensus.encoding import decode_as, digest, encode
+from consensus.encoding import Digest, decode_as, digest, encode
 from consensus.protocol.effects import Now, Persist, RequestEntropy, Send
-from consensus.protocol.messages import Body, FrameType, Header, Status, body_hash, frame
+from consensus.protocol.messages import BlockHash, Body, FrameType, Header, Status, body_hash, frame
 from consensus.simplex.coordinator import CLOCK_LEAD_MS_MAX
 from consensus.vss.reveal import RevealPayload
 from netsim.byzantine import consensus_attacks as a
@@ -286,10 +286,30 @@ class Coalition(HonestStrategy):
         block = a.read_proposal(send.frame)
         if block is None:
             return () if send.frame[0] in _WITHHELD_BY_COALITION else (send,)
-        header, body = block
-        other = adversary.proposal(replace(header, time_ms=header.time_ms + 1), body)
+        other = _valid_rival(adversary, *block) or send.frame
         honest = [peer for peer in adversary.others if peer not in self._members]
         return [*a.send_to_all(honest[::2], send.frame), *a.send_to_all(honest[1::2], other)]
+
+
+def _valid_rival(adversary: Adversary, header: Header, body: Body) -> bytes | None:
+    """Return the proposal of a valid block for the same view, whose time is 1 ms later.
+
+    The block is built anew, because the state after it can depend on its time. The result is None
+    if the adversary's node no longer has the parent's state.
+    """
+    execution = adversary.replica._epoch.execution  # noqa: SLF001  (the adversary's own node)
+    parent, time_ms = BlockHash(Digest(header.parent_hash)), header.time_ms + 1
+    try:
+        execution.state_of(parent)
+    except KeyError:
+        return None
+    built = execution.build(parent, header.height, time_ms, header.view)
+    body = replace(body, system=built.system, actions=built.actions)
+    header = replace(
+        header, time_ms=time_ms, flags=built.flags, body_hash=body_hash(body),
+        state_root=built.state_root, receipts_root=built.receipts_root,
+    )  # fmt: skip
+    return adversary.proposal(header, body)
 
 
 class Twins(NodePair[Replica]):
