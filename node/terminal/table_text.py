@@ -135,8 +135,8 @@ def member_warnings(view: TableView) -> list[str]:
     ]
     texts += [
         f"The table has lost contact with {player.name}'s node."
-        for player in view.players
-        if (player.votes or player.wants_vote) and player.inactive
+        for slot, player in enumerate(view.players)
+        if (player.votes or player.wants_vote) and player.inactive and slot != view.me
     ]
     return texts
 
@@ -165,6 +165,8 @@ def turn_text(view: TableView) -> str:
         return removed_text(removers)
     if view.ended:
         return MATCH_OVER if view.match and view.match.is_over else GAME_OVER
+    if view.quorum_shortfall and view.offer:  # Those who are offline here may be at that table.
+        return "Play at this table has stopped."
     if view.quorum_shortfall:
         return waiting_text(view.quorum_shortfall, view.offline)
     if view.paused and (view.betting or view.session < 0):
