@@ -233,7 +233,7 @@ class Node:
             self._enter(Joining() if lobby is None else Hosting(lobby))
 
         async def find_table(group: OpenGroup) -> Table:
-            with node_log(group.player):
+            with node_log(group.player, delay=True):
                 table = await host_table(group, plan, show)
             self.results.mark_hosted(group.id)
             return table
@@ -244,7 +244,7 @@ class Node:
         """Follow an invite to the current game of its group, and play there."""
 
         async def find_table(group: OpenGroup) -> Table:
-            with node_log(group.player):
+            with node_log(group.player, delay=True):
                 return await join_table(
                     group, invite, lambda lobby, text: self._enter(Joining(lobby, text))
                 )

@@ -247,9 +247,9 @@ class CollapsingHandler(logging.Handler):
 class _LogFile(CollapsingHandler, RotatingFileHandler):
     """Rotating log file. It ignores write errors, because the journal then stops the node."""
 
-    def __init__(self, path: Path) -> None:
-        """Open the log file at `path` for appending."""
-        RotatingFileHandler.__init__(self, path, "a", LOG_BYTES_MAX, LOG_FILES_KEPT, "utf-8")
+    def __init__(self, path: Path, *, delay: bool = False) -> None:
+        """Open the log file at `path` for appending, or with `delay` only for its first line."""
+        RotatingFileHandler.__init__(self, path, "a", LOG_BYTES_MAX, LOG_FILES_KEPT, "utf-8", delay)
 
     @override
     def _open(self) -> TextIOWrapper:
@@ -275,12 +275,17 @@ class _LogFile(CollapsingHandler, RotatingFileHandler):
 
 @contextmanager
 def logging_to(
-    data_dir: Path, level: int = logging.INFO, *, as_json: bool = False, name: str = LOG_FILE
+    data_dir: Path,
+    level: int = logging.INFO,
+    *,
+    as_json: bool = False,
+    name: str = LOG_FILE,
+    delay: bool = False,
 ) -> Iterator[None]:
     """Send log records at `level` and above to the file `name` for the duration of a `with` block.
 
     With `as_json`, each line is a JSON object, for log collectors. Existing lines in the other
-    format are converted.
+    format are converted. With `delay`, the file is not created unless there is a line to write.
 
     Raises:
         OperatorError: The log file cannot be opened for writing.
@@ -291,7 +296,7 @@ def logging_to(
         return
     with trying_to(f"write {path}"):
         _convert(path, as_json=as_json)
-        handler = _LogFile(path)
+        handler = _LogFile(path, delay=delay)
     with handling(handler, level, as_json=as_json):
         yield
 
