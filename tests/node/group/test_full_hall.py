@@ -12,7 +12,7 @@ from consensus.crypto.signing import Domain, SigningKey, sign_envelope, verify
 from consensus.encoding import digest, encode
 from node.control.requests import GetStandings, NextGame
 from node.game.craps.bets import CrapsBet
-from node.game.operations import Operation, PlaceBet, Ready, Roll, Sit
+from node.game.operations import Operation, PlaceBet, Ready, Sit
 from node.game.params import GUESTS_MAX, encode_params
 from node.group.admission.policy import HALL_ARRIVALS_MAX
 from node.group.admission.request_queue import PendingRequest
@@ -85,7 +85,7 @@ class Phones:
 async def play_a_roll(host: Player, phones: Phones) -> None:
     await host.control.submit(BETS)
     await phones.tap(1, BETS)
-    await host.control.submit((Roll(0),))
+    await groups.roll(host)
     await host.view(lambda view: view.rolls)
 
 
