@@ -217,8 +217,14 @@ class TableMember:
 
     @property
     def quorum(self) -> Quorum:
-        """The validators that the node could reach at the last step."""
-        return self.driver.situation.facts.table.quorum
+        """The current validators, counted with the links of the last step.
+
+        A view has the members of the newest block, and that may have come after the step.
+        """
+        facts, needed = self.driver.situation.facts, self._runtime.replica.validators.q
+        if facts.table.membership is self._membership:
+            return facts.table.quorum
+        return Quorum.count(self._membership, needed, self._group.identity, facts.links)
 
     @property
     def is_live(self) -> bool:

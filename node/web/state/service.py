@@ -5,7 +5,6 @@ from typing import Literal, TypeAlias
 import msgspec
 
 from node.lifecycle.open_table import OpenTable
-from node.runtime.reporting import absent_validators
 
 ServiceStatus: TypeAlias = Literal["playing", "waiting", "cut_off", "ended"]
 
@@ -32,12 +31,12 @@ def service_status(table: OpenTable) -> ServiceStatus:
     membership = table.runtime.replica.final.membership
     if membership.has_ended and not membership.lacks_validators:
         return "ended"
-    if table.member.is_live:
+    quorum = table.member.quorum  # The view has the same one.
+    if table.member.is_live and not quorum.shortfall:
         return "playing"
-    shortfall, offline = absent_validators(table.runtime)
-    is_minority = 2 * len(offline) > len(membership.validator_slots)
+    is_minority = 2 * len(quorum.absent) > len(membership.validator_slots)
     is_left_behind = is_minority or table.runtime.halted or table.member.offer
-    return "waiting" if shortfall and not is_left_behind else "cut_off"
+    return "waiting" if quorum.shortfall and not is_left_behind else "cut_off"
 
 
 def service_of(table: OpenTable) -> Service:
