@@ -86,6 +86,10 @@ class DecisionWatch:
             self._accepted_games.add(self._party.tables.by_chain[bytes.fromhex(press.counts)].game)
         if press.button == "confirm-result":
             self._confirmed_tables |= {d.subject for d in press.decides if d.fact is Fact.REJECTED}
+        for deleted in (each.subject for each in press.decides if each.fact is Fact.DELETED):
+            game = self._party.tables.by_chain[bytes.fromhex(deleted)].game
+            for table in (table for table in self._party.tables if table.game == game):
+                table.deleted_by.add(self._computer.index)
         if press.decides:
             self._since.clear()
         with decisions.deciding(press.decides):
@@ -137,6 +141,8 @@ class DecisionWatch:
         decisions.check(Fact.ENDED_LINK, secret_of(link), shown=False)
         if table is not self._table:
             self._see_new_table(table)
+        if decisions.holds(Fact.DELETED, view.chain):  # An invite has led back to that table.
+            decisions.record(Decision(Fact.DELETED, view.chain, holds=False))
         self._see_phone_start(view.next_game.phone_start)
         is_serving = view.own.name in dict(view.guest_servers)
         if self._lasts("serving", holds=is_serving):

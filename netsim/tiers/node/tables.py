@@ -108,6 +108,7 @@ class ObservedTable:
         number: Its position among the run's tables, counted from 1.
         hosts: The host of each member slot.
         journals: What each computer has written to its journal, by host.
+        deleted_by: The hosts whose players have asked to delete the table since they last ran it.
         names: The nickname of each member slot.
         visitors: Each computer that has opened the table, and whether its player had agreed.
         lineage: The whole game up to this table's newest final block.
@@ -135,6 +136,7 @@ class ObservedTable:
     equivocators: list[int]
     hosts: list[int] = field(default_factory=list)
     journals: dict[int, Disk] = field(default_factory=lambda: defaultdict(Disk))
+    deleted_by: set[int] = field(default_factory=set)
     names: list[str] = field(default_factory=list)
     visitors: dict[int, bool] = field(default_factory=dict)
     notarized: NotarizedBlocks = field(default_factory=NotarizedBlocks)
@@ -225,7 +227,7 @@ class ObservedTables:
         return self.by_chain[runtime.table.chain_id]
 
     def is_left_for_good(self, chain_id: bytes, host: int) -> bool:
-        """Return True if a game has ended at this table, and nobody can lead `host` back there."""
+        """Return True if a game has ended at this table, and all but `host` have played on."""
         if (table := self.by_chain.get(chain_id)) is None or not table.has_ended:
             return False
         moved = [visitor for later in [*self][table.number :] for visitor in later.visitors]
@@ -501,10 +503,13 @@ class NodeObserver:
             is_at_start = replica.final.height == table.start_height
             if is_at_start and table.earlier is not None:
                 self._check_start()
-            if table.has_ended and is_at_start and not table.roll_heights:
+            # Home deletes a game that has ended without a roll, and a player can delete any other.
+            is_deleted = self._host in table.deleted_by
+            table.deleted_by.discard(self._host)
+            if is_at_start and (is_deleted or (table.has_ended and not table.roll_heights)):
                 if invariants.stored_height(self._slot) > table.start_height:
                     table.moves.on_lost_records(self._slot)
-                invariants.replace_disk(self._slot, ())  # Home deletes a game without a roll.
+                invariants.replace_disk(self._slot, ())
                 table.journals.pop(self._host, None)
             table.record.on_start(
                 self._host, replica.final, has_snapshot=replica.snapshot_height > 0
