@@ -256,9 +256,10 @@ class TableMember:
                 self.next_game, offer=click.terms.id, has_agreed=True, must_confirm=False
             )
         group, requests = self._group, self.driver.requests
+        linked = {*heard_on(now.facts.links, members=True)}  # `quorum` follows from these.
         shown = (
-            self.next_game, self.offer, self.offer_text, self.quorum.absent, self.quorum.shortfall,
-            self.is_live, requests.version_text, requests.pending(), group.roster.removed,
+            self.next_game, self.offer, self.offer_text, linked, self.is_live,
+            requests.version_text, requests.pending(), group.roster.removed,
             group.serves_phones, requests.addresses(), requests.asks_for_hall(), self.is_disputed,
         )  # fmt: skip
         if shown != self._published:
