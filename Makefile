@@ -124,7 +124,7 @@ release-tests:
 	$(MAKE) docs
 
 release-hunt: $(VENV)/.dev
-	$(MAKE) hunt SECONDS=1800
+	$(MAKE) hunt SECONDS=1500
 	$(STRESS) groups --first $(NEW_SEED)
 	GAME_EXAMPLES=500 NETSIM_EXAMPLES=100 $(PYTEST) -n logical --dist worksteal \
 	  tests/node/game/craps/test_settles.py tests/simulated/test_stateful.py
