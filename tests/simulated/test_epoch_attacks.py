@@ -80,7 +80,7 @@ def test_pending_validator_change_takes_effect_while_all_players_are_idle() -> N
 @pytest.mark.slow
 def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
     """Old votes, certificates, proposals and shares are continually resent to all nodes."""
-    sent_frames: dict[bytes, int] = {}
+    sent_frames: dict[bytes, tuple[int, int | None]] = {}  # The sender and the recipient.
 
     def make_network(
         hosts: int,
@@ -89,7 +89,7 @@ def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
     ) -> ScriptedNetwork:
         def record_frame(host: int, effect: object) -> None:
             if isinstance(effect, Send):
-                sent_frames.setdefault(effect.frame, host)
+                sent_frames.setdefault(effect.frame, (host, effect.to))
             observe(host, effect)
 
         return ScriptedNetwork(seed, hosts, boot, observe=record_frame)
@@ -101,11 +101,13 @@ def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
     def replay() -> None:
         # Resend each frame from its original sender, and also from member 3. A dealing or a
         # draft is never forwarded, so that would rightly count as a fault of this honest member.
-        for frame, host in network.rng.sample(list(sent_frames.items()), min(len(sent_frames), 40)):
+        # So would a dealing that reaches another member than the one for whom it is encrypted.
+        sample = network.rng.sample(list(sent_frames.items()), min(len(sent_frames), 40))
+        for frame, (host, to) in sample:
             is_direct = frame[0] in {FrameType.DEAL, FrameType.DRAFT}
             for sender in dict.fromkeys((host, host if is_direct else 3)):
                 for index, replica in enumerate(table.replicas):
-                    if index != sender:
+                    if index != sender and (frame[0] != FrameType.DEAL or index == to):
                         batch = [(PeerId(sender), frame)]
                         network.perform(index, replica.receive(batch, network.clock(index)))
         network.at(network.now_ms + 200, replay)

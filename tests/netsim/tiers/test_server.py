@@ -30,8 +30,9 @@ def test_server_that_keeps_an_abandoned_game_running_is_reported(
     seed: int, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr(abandonment, "EMPTY_MS", 600_000)
-    lost = 'fault = [{kind = "lost-guest", at = "20s"}]\nliveness.within = "70s"'
-    [violation] = run(f'duration = "20s"\nnodes.count = 1\n{SERVERS}{lost}', seed).violations
+    # The game starts 15 s after the guest has asked for a seat, which can itself take seconds.
+    lost = 'fault = [{kind = "lost-guest", at = "40s"}]\nliveness.within = "70s"'
+    [violation] = run(f'duration = "40s"\nnodes.count = 1\n{SERVERS}{lost}', seed).violations
     assert violation.text.startswith("server: the game at table 1 goes on without any player")
 
 
