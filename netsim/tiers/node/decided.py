@@ -108,6 +108,8 @@ class DecisionWatch:
         if self._agreements:
             self._agreements.append(_NO_AGREEMENT)  # A click is not stored.
         is_resuming, table = screen.stage != "home", self._table
+        if table is not None:  # The node may have followed the game, and crashed before a screen.
+            table = self._party.tables.last_opened[self._computer.index, table.game]
         is_over = table is None or table.has_ended or self._computer.name in self._party.outcasts
         if is_resuming or not is_over:
             self.decisions.check(Fact.PLAYING, shown=is_resuming)
