@@ -28,10 +28,12 @@ class Fact(enum.Enum):
     REJECTED = "the result of table {} is rejected"
     DELETED = "the game {} is deleted"
     PLAYING = "the app returns to its game when it starts"
+    HOSTING = "the app reopens its lobby when it starts"
 
 
 _FOR_ALL_GROUPS = (
     Fact.IS_TABLE, Fact.OWNER_STARTS, Fact.CONFIRMED, Fact.REJECTED, Fact.DELETED, Fact.PLAYING,
+    Fact.HOSTING,
 )  # fmt: skip
 
 

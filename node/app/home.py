@@ -46,6 +46,7 @@ from node.storage.config import Config, DataDir
 from node.storage.folder import kept_or_temporary
 from node.storage.internet import InternetOptions, choose_internet, internet_notice
 from node.storage.player import parse_nickname, player_config
+from node.storage.stored_lobby import StoredLobby, load_lobby
 from node.storage.table_file import OtherVersionError
 from node.texts import Text, Wording
 from node.views.wording import as_sentence
@@ -79,14 +80,33 @@ class Home(OwnerPage):
         self._away_task_scope = trio.CancelScope()
 
     async def start(self, *, resumes: bool) -> None:
-        """Show the app's Home screen. With `resumes`, reopen the game left open at last exit."""
+        """Show the app's Home screen. With `resumes`, reopen the last lobby or game, if open."""
         await self._show_home("")
         self._nursery.start_soon(self._run_away_tasks)
         self._nursery.start_soon(self._node.for_each_activity, self._serve_activity)
-        if resumes and load_app_settings(self._data_dir).is_playing:
+        if not resumes:
+            return
+        lobby = load_lobby(self._data_dir)
+        if lobby is not None and lobby.in_app and lobby.can_reopen(self._data_dir):
+            self._reopen(lobby)
+        elif load_app_settings(self._data_dir).is_playing:
             for game in self._games:
                 if game.is_current and game.unfinished_table is not None:
                     self.resume(game.chain_id.hex())
+
+    def _reopen(self, lobby: StoredLobby) -> None:
+        plan = NewTable(
+            name=lobby.name, params=lobby.params,
+            internet=InternetOptions(enabled=bool(lobby.internet)),
+            group=None if lobby.is_first else lobby.group, previous=lobby.previous,
+            keeps_stacks=lobby.keeps_stacks,
+        )  # fmt: skip
+        try:
+            self._host(self._config(_saved_nickname(self._data_dir) or None), plan)
+        except OperatorError as error:
+            self._update(error=self._report(error))
+        if (group := self._node.group) is not None and group.roster.declines_phones:
+            self._opens_guests = False
 
     async def _run_away_tasks(self) -> None:
         while True:
@@ -281,17 +301,19 @@ class Home(OwnerPage):
         self._require_home()
         last = find_group(self._games, request.group) if request.group else None
         plan = NewTable(
-            name=name, params=params, advertises=True,
-            internet=InternetOptions(enabled=request.internet),
+            name=name, params=params, internet=InternetOptions(enabled=request.internet),
             group=last.group if last else None, previous=last.chain_id if last else b"",
             keeps_stacks=last is not None and request.keep_stacks,
-            is_table=load_app_settings(self._data_dir).is_table,
         )  # fmt: skip
-        self._node.host(config, plan)
+        self._host(config, plan)
+        self._remember(config.nickname)
+
+    def _host(self, config: Config, plan: NewTable) -> None:
+        is_table = load_app_settings(self._data_dir).is_table
+        self._node.host(config, replace(plan, advertises=True, is_table=is_table))
         # Otherwise the lobby says that phones need a network.
         has_network = bool(self._node.options.public.url or local_addresses())
         self._leave_home(self._follow_node, Text("progress_opening"), opens_guests=has_network)
-        self._remember(config.nickname)
 
     def join(self, nickname: str, link: str, nearby: str) -> None:
         """Start joining a table, or returning to one at which the player has a seat.

@@ -63,6 +63,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
         approves: Whose join requests are approved without asking the player.
         seats_per_address: How many new phones one address gets without a click, or 0 for any.
         confirms: Whether the node agrees to start a new table without asking the player.
+        has_home: Whether the node is the app, which has a Home screen.
         internet: Overrides the table's and the player's settings for internet play.
         adapter: The Bluetooth adapter, or None if the player does not want Bluetooth.
         json_log: Whether `node.log` is written as JSON lines.
@@ -78,6 +79,7 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
     approves: Approves = Approves.NOBODY
     seats_per_address: int = SEATS_PER_ADDRESS
     confirms: bool = False
+    has_home: bool = False
     internet: InternetOptions = NO_OPTIONS
     adapter: Adapter | None = None
     json_log: bool = False

@@ -66,6 +66,7 @@ from node.storage.player import (
     replace_player,
     unlock_keys,
 )
+from node.storage.stored_lobby import delete_lobby, load_lobby
 from node.storage.table_file import Table
 from node.storage.version_mark import write_mark
 from node.texts import Text, Wording
@@ -151,7 +152,7 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 class _Activity(msgspec.Struct, frozen=True):
     group: OpenGroup
-    find_table: Callable[[OpenGroup], Awaitable[Table]]
+    find_table: Callable[[OpenGroup], Awaitable[Table | None]]
     scope: trio.CancelScope = msgspec.field(default_factory=trio.CancelScope)
     ended: trio.Event = msgspec.field(default_factory=trio.Event)
     failures: list[Exception] = msgspec.field(default_factory=list)  # Those of its services.
@@ -227,18 +228,45 @@ class Node:
     # Transitions.
 
     def host(self, config: Config, plan: NewTable) -> None:
-        """Host a lobby with the settings in `plan`, and then play at the table that it founds."""
+        """Host a lobby with the settings in `plan`, and then play at the table that it founds.
+
+        If the node was stopped in this lobby, it keeps its group, and thus its invite.
+        """
+        stored = load_lobby(self.data_dir)
+        if stored and not (stored.can_reopen(self.data_dir) and plan.reopens(stored)):
+            stored = None
 
         def show(lobby: LobbyView | None, _progress: Wording) -> None:
             self._enter(Joining() if lobby is None else Hosting(lobby))
 
-        async def find_table(group: OpenGroup) -> Table:
+        async def find_table(group: OpenGroup) -> Table | None:
+            if stored is None:
+                self._forget_lobby()
             with node_log(group.player, delay=True):
-                table = await host_table(group, plan, show)
-            self.results.mark_hosted(group.id)
+                table = await host_table(group, plan, show, stored)
+            if table is not None:
+                self.results.mark_hosted(group.id)
             return table
 
-        self._begin(config, plan.group or os.urandom(NONCE_BYTES), find_table, Joining())
+        group_id = stored.group if stored else plan.group or os.urandom(NONCE_BYTES)
+        self._begin(config, group_id, find_table, Joining())
+
+    def _forget_lobby(self, playing_with: bytes = b"") -> None:
+        """Delete the stored lobby, and with it a group that has never had a table.
+
+        `playing_with` is the id of a group that is known to have one.
+        """
+        lobby = load_lobby(self.data_dir)
+        try:
+            delete_lobby(self.data_dir)
+            if lobby is not None and lobby.is_first and lobby.group != playing_with:
+                played = {game.group for game in list_games(self.data_dir, self.results)}
+                if lobby.group not in played:
+                    with trying_to(f"delete {(roster := self.data_dir.roster(lobby.group))}"):
+                        roster.unlink(missing_ok=True)
+                    self._delete_notes(lobby.group)
+        except OperatorError as error:
+            log.warning("lobby not deleted reason=%s", error)
 
     def join(self, config: Config, invite: Invite) -> None:
         """Follow an invite to the current game of its group, and play there."""
@@ -261,8 +289,16 @@ class Node:
         self._begin(config, table.descriptor.group, find_table, Starting())
 
     def go_home(self) -> None:
-        """Close the lobby or the table, if there is one. The player keeps their seat."""
-        if (activity := self._activity.value) is not None:
+        """Close the lobby or the table, if there is one. The player keeps their seat.
+
+        A node without a Home screen stops instead, so it keeps its lobby for the next start.
+        """
+        if (activity := self._activity.value) is None:
+            return
+        role = activity.group.role
+        if self.options.has_home and isinstance(role, LobbyHost) and not role.driver.next_table:
+            role.close()
+        else:
             activity.scope.cancel()
 
     def require_home(self) -> None:
@@ -274,7 +310,7 @@ class Node:
         self,
         config: Config,
         group_id: bytes,
-        find_table: Callable[[OpenGroup], Awaitable[Table]],
+        find_table: Callable[[OpenGroup], Awaitable[Table | None]],
         stage: Stage,
     ) -> None:
         self.require_home()
@@ -287,7 +323,7 @@ class Node:
             approves=options.approves, confirms=options.confirms, internet=options.internet,
             adapter=self.adapter if self.uses_bluetooth.value else None, json_log=options.json_log,
             seats_per_address=options.seats_per_address, public_url=options.public.url,
-            unattended=options.unattended, log_level=options.log_level,
+            unattended=options.unattended, log_level=options.log_level, has_home=options.has_home,
         )  # fmt: skip
         group = OpenGroup(player, group_id, self.results, self.events, self.notices)
         self.notices.warn_of_copy("")
@@ -327,6 +363,8 @@ class Node:
                     if self.options.unattended is None:  # A server deletes only its own games.
                         self._delete_empty_games()  # With Home, `games` does this.
                     return
+                if (lobby := load_lobby(self.data_dir)) and lobby.group == activity.group.id:
+                    self._forget_lobby()
                 self.notices.clear()
                 self._enter(home)
         finally:
@@ -350,7 +388,8 @@ class Node:
         group = activity.group
         if group.player.adapter is not None:
             await self._check_bluetooth()
-        table: Table | None = await activity.find_table(group)
+        if (table := await activity.find_table(group)) is not None:
+            self._forget_lobby(playing_with=group.id)
         takes_seat = self.options.takes_seat
         while table is not None:
             table, takes_seat = await self._play_at(group, table, takes_seat=takes_seat)
@@ -482,6 +521,9 @@ class Node:
         self.delete(tables, force=force)
         group = tables[0].group
         clear_roster(self.data_dir.roster(group))
+        self._delete_notes(group)
+
+    def _delete_notes(self, group: bytes) -> None:
         for path in self.data_dir.addresses(group), self.data_dir.cluster(group):
             with trying_to(f"delete {path}"):
                 path.unlink(missing_ok=True)

@@ -33,7 +33,7 @@ from transport.base import Address, parse_address
 CONFIG_BYTES_MAX = 64 << 10
 DEFAULT_LISTEN = "0.0.0.0:0"
 NODE_FILES = (
-    "identity.key", "bitcraps.toml", "current.txt", "lobby.txt", "moved.txt",
+    "identity.key", "bitcraps.toml", "current.txt", "lobby.txt", "lobby.bin", "moved.txt",
     "node.log", "node.log.1", "node.log.2", "node.log.3",
 )  # fmt: skip
 """The files of a data directory that belong to its player, without the lock file."""
@@ -131,6 +131,11 @@ class DataDir(msgspec.Struct, frozen=True):
         The file exists only while the lobby is open.
         """
         return self.root / "lobby.txt"
+
+    @property
+    def stored_lobby(self) -> Path:
+        """The path of the private file from which the node reopens its lobby after a restart."""
+        return self.root / "lobby.bin"
 
     @property
     def moved(self) -> Path:

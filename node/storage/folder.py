@@ -81,6 +81,7 @@ def _repair_permissions(data_dir: DataDir) -> None:
     if data_dir.identity.exists():  # Otherwise, files with these names are not a node's.
         private += [data_dir.identity, data_dir.tables_root, data_dir.results]
         replaceable += [data_dir.current_marker, data_dir.lobby, root / "node.log"]
+        replaceable.append(data_dir.stored_lobby)
     for path in replaceable:
         if _is_denied(path, os.R_OK | os.W_OK):
             files.set_aside(path)

@@ -121,7 +121,8 @@ def replace_player(data_dir: DataDir) -> Path:
     old = DataDir(data_dir.setting_aside)
     make_directory(old.root)
     with trying_to(f"set the old player aside in {old.root}"):
-        for path in (old.identity, old.current_marker, old.tables_root, old.results):
+        moved = old.identity, old.current_marker, old.stored_lobby, old.tables_root, old.results
+        for path in moved:
             if os.path.lexists(source := data_dir.root / path.name) and not os.path.lexists(path):
                 system.replace(source, path)
         if (settings := read_if_present(data_dir.config, CONFIG_BYTES_MAX)) is not None:

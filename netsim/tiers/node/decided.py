@@ -19,6 +19,7 @@ from node.game.params import JoinRule
 from node.replica.names import TABLE_MARK
 from node.results.report import UNCOUNTED, ResultView, StandingsReport
 from node.storage.table_file import params_of
+from node.texts import Text
 from node.views.lobby import JoinRequestView, PhoneStart
 from node.views.table import TableView
 from node.web.api.requests import OperationResult
@@ -82,6 +83,8 @@ class DecisionWatch:
             self._agreements.append(_NO_AGREEMENT)
         if press.follows or press.button in {"resume", "new-table"}:
             decisions.allow(Decision(Fact.PLAYING))
+        if press.button in {"new-table", "leave-lobby"} or press.founds is not None:
+            decisions.record(Decision(Fact.HOSTING, holds=None))
         if press.counts:
             self._accepted_games.add(self._party.tables.by_chain[bytes.fromhex(press.counts)].game)
         if press.button == "confirm-result":
@@ -108,6 +111,10 @@ class DecisionWatch:
         if self._agreements:
             self._agreements.append(_NO_AGREEMENT)  # A click is not stored.
         is_resuming, table = screen.stage != "home", self._table
+        reopens_lobby = screen.progress == Text("progress_opening")
+        self.decisions.check(Fact.HOSTING, shown=reopens_lobby)
+        if reopens_lobby:
+            return
         if table is not None:  # The node may have followed the game, and crashed before a screen.
             table = self._party.tables.last_opened[self._computer.index, table.game]
         is_over = table is None or table.has_ended or self._computer.name in self._party.outcasts
@@ -121,6 +128,8 @@ class DecisionWatch:
         decisions = self.decisions
         if self._lasts("at a table", holds=screen.stage == "table"):
             decisions.record(Decision(Fact.PLAYING))
+        if screen.stage in {"home", "table"}:
+            decisions.record(Decision(Fact.HOSTING, holds=False))
         if screen.stage == "home":
             decisions.record(Decision(Fact.PLAYING, holds=False))
         for game in (game for group in screen.groups for game in group.games):
@@ -132,6 +141,8 @@ class DecisionWatch:
             self._see_phone_start(lobby.phone_start)
             decisions.check_list(Fact.REMOVED, lobby.removed_names)
             if lobby.is_host:
+                may_start = lobby.is_table or lobby.agreement.has_agreed
+                decisions.record(Decision(Fact.HOSTING, holds=None if may_start else True))
                 decisions.check(Fact.IS_TABLE, shown=lobby.is_table)
                 decisions.check(Fact.ENDED_LINK, secret_of(lobby.link), shown=False)
                 self._see_requests(lobby.requests, lobby.link)

@@ -11,12 +11,12 @@ from msgspec.structs import replace
 from node.errors import OperatorError
 from node.group.copy_warnings import COPY_FOUND
 from node.group.driver import Driver
-from node.group.next_table.commands import Resume
+from node.group.next_table.commands import Cancel, Resume
 from node.group.next_table.facts import JoinerFacts, PeerLink, heard_on
 from node.group.next_table.lobby_screen import stack_notes
 from node.group.next_table.signatures import Signatures
 from node.group.next_table.situation import Situation
-from node.group.next_table.states import Moved, Signed
+from node.group.next_table.states import Agreed, Moved
 from node.group.next_table.terms import has_rules, validate_terms
 from node.group.open_group import OpenGroup
 from node.group.presence import (
@@ -68,12 +68,13 @@ UNANSWERED_SECONDS = 2
 ANSWER_SECONDS = 10
 """How long a joining node waits for the host's first status message, across all redials."""
 ASLEEP_SECONDS = 600.0
-"""How long a joining node redials an inviter that has stopped responding, and may be asleep."""
+"""How long a joining node redials an inviter that may be asleep, or restarting in its lobby."""
+SEARCH_SECONDS = 5.0
+"""The pause between searches of the LAN for such an inviter, which may have a new address."""
 MOVING_SECONDS = 60.0
 """How long a joining node redials an inviter that closed the link while it had a table.
 
-The inviter may be restarting, or moving to its next table. The same wait applies once this node has
-signed the descriptor of a new table.
+The inviter may be restarting, or moving to its next table.
 """
 REPORT_SECONDS = 3
 """How long a joining node tries to tell the inviter that their protocol versions differ.
@@ -233,18 +234,22 @@ class Joiner:
                 self._show(None, error.wording)
             await trio.sleep(UNANSWERED_SECONDS)
 
-    async def _dial_here_or_nearby(self, dial: Callable[[], Awaitable[Link]]) -> Link:
+    async def _dial_here_or_nearby(
+        self, dial: Callable[[], Awaitable[Link]], *, keeps_inviter: bool = False
+    ) -> Link:
         """Dial the inviter at the invite's addresses, and search the LAN if that fails.
 
         The search looks for the inviter and for other known computers of the group. It is needed
         because the addresses in an old invite may be outdated, and a different player of the group
-        may be hosting this time.
+        may be hosting this time. With `keeps_inviter`, those other computers are not dialed.
         """
         try:
             return await dial()
         except OperatorError:
             original = self._invite
             for found in await self._nearby_invites():
+                if keeps_inviter and found.host != original.host:
+                    continue
                 secret = original.secret if found.host == original.host else b""
                 self._invite = replace(
                     original, host=found.host, addresses=found.addresses, secret=secret
@@ -268,26 +273,32 @@ class Joiner:
     async def _keep_linked(self, link: Link, dial: Callable[[], Awaitable[Link]]) -> None:
         """Serve the link to the inviter, and redial whenever it closes.
 
-        Failed dials are repeated for `ASLEEP_SECONDS` or `MOVING_SECONDS` if the inviter may be
-        asleep or moving to another table. Raises `OperatorError` on giving up.
+        Raises `OperatorError` after `MOVING_SECONDS` or `ASLEEP_SECONDS` without a link.
         """
         while True:
             async with aclosing(link):
                 fault = await self._group.peers.serve(link)
-            has_signed, host = isinstance(self.driver.machine.state, Signed), self._host
-            has_table = host is not None and host.chain_id != NO_CHAIN
-            seconds = MOVING_SECONDS if has_table or has_signed else 0
-            deadline = trio.current_time() + (
-                ASLEEP_SECONDS if fault is LinkFault.IDLE_TIMEOUT else seconds
-            )
-            while True:
-                await trio.sleep(REDIAL_SECONDS if self.driver.next_table is None else math.inf)
-                try:
-                    link = await dial()
-                    break
-                except OperatorError:
-                    if trio.current_time() >= deadline and self.driver.next_table is None:
-                        raise OperatorError(Text("host_left")) from None
+            has_table = self._host is not None and self._host.chain_id != NO_CHAIN
+            is_moving = has_table and fault is not LinkFault.IDLE_TIMEOUT
+            old_program = link.peer_static
+            link = await self._redial(dial, MOVING_SECONDS if is_moving else ASLEEP_SECONDS)
+            # After a restart, the player looks at the lobby again. A signature may have been used.
+            if link.peer_static != old_program and isinstance(self.driver.machine.state, Agreed):
+                self.driver.step(Cancel())
+
+    async def _redial(self, dial: Callable[[], Awaitable[Link]], seconds: float) -> Link:
+        deadline, search_at = trio.current_time() + seconds, trio.current_time() + SEARCH_SECONDS
+        while True:
+            await trio.sleep(REDIAL_SECONDS if self.driver.next_table is None else math.inf)
+            searches = trio.current_time() >= search_at
+            with suppress(OperatorError):
+                if not searches:
+                    return await dial()
+                return await self._dial_here_or_nearby(dial, keeps_inviter=True)
+            if (now := trio.current_time()) >= deadline and self.driver.next_table is None:
+                raise OperatorError(Text("host_left"))
+            if searches:
+                search_at = now + SEARCH_SECONDS
 
     async def _require_answer(self) -> None:
         await trio.sleep(ANSWER_SECONDS)

@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from node.errors import OperatorError, trying_to
 from node.game.params import decode_params, encode_params
 from node.group.admission.policy import AdmissionFacts
+from node.group.admission.refusals import refusal_answer
 from node.group.admission.request_queue import PendingRequest
 from node.group.driver import Driver
 from node.group.next_table.facts import HostFacts, PeerLink
@@ -17,6 +18,7 @@ from node.group.next_table.situation import Situation
 from node.group.next_table.states import Moved, Stopped
 from node.group.open_group import LocalPlayer, OpenGroup
 from node.group.presence import Computer, Terms
+from node.group.presence_sender import FAREWELL_SECONDS
 from node.group.roles.first_table import (
     Show,
     describe_table,
@@ -42,6 +44,7 @@ from node.storage.internet import (
     public_hosts,
 )
 from node.storage.keystore import credentials_of
+from node.storage.stored_lobby import StoredLobby, last_table_id, save_lobby
 from node.storage.table_file import Table
 from node.texts import Text
 from node.views.lobby import LobbyPlayer, LobbyView
@@ -75,6 +78,15 @@ class NewTable(msgspec.Struct, frozen=True, kw_only=True):
     keeps_stacks: bool = False
     is_table: bool = False
 
+    def reopens(self, stored: StoredLobby) -> bool:
+        """Return True if this is the stored lobby, whose rules may have changed.
+
+        Until a group has played, only the table's name identifies it.
+        """
+        if self.group is None:
+            return stored.is_first and name_key(stored.name) == name_key(self.name)
+        return stored.group == self.group
+
 
 class LobbyHost:
     """The host's side of the lobby in which players gather for a new table.
@@ -101,11 +113,36 @@ class LobbyHost:
         self._arrivals: list[PendingRequest] = []
         self._uninvited: list[PendingRequest] = []
         self._relay_warning: Text | None = None
+        self._stored: StoredLobby | None = None
+        self._last_table = last_table_id(group.player.data_dir)
+        self._until_closed = trio.CancelScope()
         self._has_internet = trio.Event()
         if internet is not None:
             self._has_internet.set()
         group.enter(self, internet, internet)
         self.driver = Driver(group, self, sound_params=[plan.params])
+
+    async def run(self) -> Table | None:
+        """Return the table that the lobby founds, or None after `close`. Raises as `Driver.run`."""
+        with self._until_closed:
+            return await self.driver.run()
+        if self.driver.next_table is None:
+            await self._dismiss_joiners()
+        return None
+
+    def close(self) -> None:
+        """End `run`. The computers in the lobby are told not to wait for a restart."""
+        self._until_closed.cancel()
+
+    async def _dismiss_joiners(self) -> None:
+        peers, answer = self._group.peers, refusal_answer(Text("host_left"))
+        joiners = [peer for peer in peers if peer.presence and peer.presence.requests]
+        for peer in joiners:
+            if (presence := peer.outgoing.value) is not None:
+                peer.outgoing.set(replace(presence, answer=(answer,)))
+        with trio.move_on_after(FAREWELL_SECONDS):
+            for peer in joiners:
+                await peers.wait_closed(peer.link.peer)
 
     # The role.
 
@@ -142,9 +179,10 @@ class LobbyHost:
         )  # fmt: skip
 
     def show(self, now: Situation) -> None:
-        """Show the lobby. It stays as it is once the table is founded."""
+        """Store the lobby and show it. It stays as it is once the table is founded."""
         if isinstance(now.state, Moved):
             return
+        self._store()
         group, facts, requests = self._group, self.admission_facts(), self.driver.requests
         arrivals = [group.admission.view(facts, request) for request in self._arrivals]
         players = (
@@ -163,6 +201,18 @@ class LobbyHost:
             phone_start=self.driver.autopilot.phone_start,
         )  # fmt: skip
         self._show(lobby, "")
+
+    def _store(self) -> None:
+        group, plan = self._group, self._plan
+        lobby = StoredLobby(
+            group=group.id, is_first=plan.group is None, in_app=group.player.has_home,
+            last_table=self._last_table, name=plan.name, params=plan.params,
+            previous=plan.previous, keeps_stacks=plan.keeps_stacks,
+            internet=() if group.internet is None else (group.internet,),
+        )  # fmt: skip
+        if lobby != self._stored:
+            save_lobby(group.player.data_dir, lobby)
+            self._stored = lobby
 
     # The host's name.
 
@@ -263,8 +313,12 @@ class LobbyHost:
             await watch_outage(rendezvous, partial(setattr, self, "_relay_warning"))
 
 
-async def host_table(group: OpenGroup, plan: NewTable, show: Show) -> Table:
+async def host_table(
+    group: OpenGroup, plan: NewTable, show: Show, stored: StoredLobby | None = None
+) -> Table | None:
     """Host a lobby until the game starts, and return the table, which is stored and current.
+
+    The result is None if the player closes the lobby. `stored` is this lobby before a restart.
 
     Raises:
         OperatorError: A setting is invalid, listening fails, or a file cannot be written.
@@ -275,9 +329,9 @@ async def host_table(group: OpenGroup, plan: NewTable, show: Show) -> Table:
         raise OperatorError(problem)
     if not 1 <= plan.seats <= MEMBERS_MAX:
         raise OperatorError(f"a table needs 1 to {MEMBERS_MAX} seats, not {plan.seats}")
-    internet = _host_internet(player, plan)
+    internet = _host_internet(player, plan, stored)
     with reserve_port(config.listen, saved_port(data_dir)) as address:
-        pass
+        save_port(data_dir, config, address)
     if internet is not None:
         notices.tell_once(internet.notice)
     own = own_computer(player, announced_addresses(address, public_hosts(config.public, internet)))
@@ -285,20 +339,23 @@ async def host_table(group: OpenGroup, plan: NewTable, show: Show) -> Table:
         lobby = LobbyHost(group, plan, own, internet, show_lobby)
         async with trio.open_nursery() as nursery:
             await nursery.start(lobby.serve, address)
-            table = await lobby.driver.run()
+            table = await lobby.run()
             nursery.cancel_scope.cancel()
-    save_port(data_dir, config, address)
-    if player.unattended is None:
+    if table is not None and player.unattended is None:
         describe_table(table.descriptor, notices)
     return table
 
 
-def _host_internet(player: LocalPlayer, plan: NewTable) -> InternetSettings | None:
+def _host_internet(
+    player: LocalPlayer, plan: NewTable, stored: StoredLobby | None = None
+) -> InternetSettings | None:
     """Return the internet settings for a new lobby, or None without internet play.
 
     Raises `OperatorError` as `choose_internet` does.
     """
     options = plan.internet.over(player.internet)
     inherits = plan.previous and options.enabled is not False
-    known = load_internet(player.data_dir.table_dir(plan.previous)) if inherits else None
+    known = stored.internet[0] if stored and stored.internet else None
+    if known is None and inherits:
+        known = load_internet(player.data_dir.table_dir(plan.previous))
     return choose_internet(options, player.config.internet, known, is_new_table=True)

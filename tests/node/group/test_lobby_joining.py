@@ -204,17 +204,17 @@ async def test_joiner_gives_up_on_a_host_that_never_answers(
 
 
 @pytest.mark.parametrize("has_signed", [False, True])
-async def test_joiner_gives_up_on_a_host_that_has_left_but_later_if_it_has_signed(
+async def test_joiner_gives_up_on_a_host_that_does_not_return_to_its_lobby(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_signed: bool
 ) -> None:
-    monkeypatch.setattr("node.group.roles.joiner.MOVING_SECONDS", 3 if has_signed else 1_000)
+    monkeypatch.setattr("node.group.roles.joiner.ASLEEP_SECONDS", 3)
     async with hostile_host(tmp_path) as host:
         await host.accept()
         await (host.signed_table() if has_signed else host.draft())
         left_at = trio.current_time()
         host.listener_scope.cancel()
         assert "the host left" in await host.error()
-        assert trio.current_time() - left_at >= 3 * has_signed
+        assert trio.current_time() - left_at >= 3
 
 
 async def test_joiner_keeps_dialing_a_host_that_stops_responding(
