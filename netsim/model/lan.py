@@ -13,7 +13,7 @@ from unittest.mock import patch
 import psutil
 import trio
 
-from netsim.model.virtual_sockets import HOST, VirtualNetwork, address_of
+from netsim.model.virtual_sockets import HOST, VirtualNetwork
 from node.network import interfaces, mdns
 from node.network.mdns import DiscoveredTable
 from transport.base import Address
@@ -37,7 +37,7 @@ class VirtualLan:
             patch.multiple(
                 interfaces,
                 hold_port=self._hold_port,
-                local_address_for=lambda _family, _to: address_of(HOST.get()),
+                local_address_for=lambda *_: self._network.current_address(HOST.get()),
             ),
             patch.multiple(mdns, register_service=self._advertise, browse_tables=self._browse),
         ):
@@ -45,13 +45,17 @@ class VirtualLan:
 
     def is_shared_by(self, *hosts: int) -> bool:
         """Return True if all of `hosts` are on the same local network."""
-        return all(self._network.routers.kind(host) == "none" for host in hosts)
+        network = self._network
+        return all(
+            network.routers.kind(host) == "none" and network.current_address(host) for host in hosts
+        )
 
     def _list_addresses(self) -> dict[str, list[SimpleNamespace]]:
         host = HOST.get()
         netmask = "255.255.0.0" if self.is_shared_by(host) else "255.255.255.255"
-        entry = SimpleNamespace(family=socket.AF_INET, address=address_of(host), netmask=netmask)
-        return {INTERFACE: [entry]}
+        address = self._network.current_address(host)
+        entry = SimpleNamespace(family=socket.AF_INET, address=address, netmask=netmask)
+        return {INTERFACE: [entry] if address else []}
 
     @contextmanager
     def _hold_port(self, address: Address, *, was_used: bool) -> Iterator[None]:

@@ -1,6 +1,6 @@
 """Simulated TCP and UDP sockets on top of the network model, for running the real transport code.
 
-Each host has one IP address, and a loopback address that leads to itself.
+Each host has one IP address, which can change, and a loopback address that leads to itself.
 
 Stream data is split into segments, and the network model decides when each one arrives. A segment
 on a cut link waits until the link heals, as if TCP retransmitted it. A corrupted segment is
@@ -49,6 +49,7 @@ BUFFER_BYTES = 256 << 10
 """The maximum number of bytes in flight in one direction. A writer blocks at this limit."""
 PORT = 7777
 LOOPBACK = "127.0.0.1"
+WILDCARD = "0.0.0.0"  # noqa: S104  (only simulated sockets are bound to it)
 FIRST_EPHEMERAL_PORT = 50_000
 """The first port that is assigned to a socket that does not request a specific one."""
 DUMMY_FILENO = 1_000_000
@@ -98,6 +99,11 @@ class VirtualNetwork(trio.abc.SocketFactory):
         """The hosts that have left the network permanently. Nothing passes to or from them."""
         self.on_message: Callable[[int], None] = lambda _sender: None
         """Called just before a segment with data leaves one computer for another."""
+        self.moved: dict[int, str] = {}
+        """The new address of each host that has left `address_of`, or "" while it has none.
+
+        Nothing passes any longer on a TCP connection from or to the old address.
+        """
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = 0
         self._scheduled = trio.Event()
@@ -107,6 +113,17 @@ class VirtualNetwork(trio.abc.SocketFactory):
     def now_us(self) -> int:
         """The current virtual time in microseconds."""
         return round(true_time() * US_PER_S)
+
+    def current_address(self, host: int) -> str:
+        """Return the IP address that `host` has now, or "" if it has none."""
+        return self.moved.get(host, address_of(host))
+
+    def current_host(self, address: str) -> int | None:
+        """Return the host that has an IP address now, or None if its host has moved away."""
+        for host, new_address in self.moved.items():
+            if new_address == address:
+                return host
+        return None if (host := host_at(address)) in self.moved else host
 
     @override
     def socket(self, family: int = 0, type: int = 0, proto: int = 0) -> "VirtualSocket":
@@ -134,7 +151,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
         self, a: int, b: int, stream: "VirtualSocket", data: bytes, arrive: Callable[[bytes], None]
     ) -> None:
         """Send a segment from host `a` to host `b`, after any waiting segments of its stream."""
-        if a in self.unplugged or b in self.unplugged:
+        if a in self.unplugged or b in self.unplugged or stream._has_lost_address:
             return
         self.segments += 1
         self.digest.update(f"{self.now_us} {a} {b} {len(data)} ".encode() + data)
@@ -160,11 +177,13 @@ class VirtualNetwork(trio.abc.SocketFactory):
         """Send a datagram through the NATs and the network model, which may drop it."""
         self.segments += 1
         a = host_at(source[0])
-        if to[0] == LOOPBACK:
-            source, to = (LOOPBACK, source[1]), (source[0], to[1])
-        b = host_at(to[0])
-        if a in self.unplugged or b in self.unplugged:
+        is_loopback = to[0] == LOOPBACK
+        b = a if is_loopback else self.current_host(to[0])
+        source = LOOPBACK if is_loopback else self.current_address(a), source[1]
+        if b is None or not source[0] or a in self.unplugged or b in self.unplugged:
             return
+        if is_loopback or b in self.moved:  # A socket stays bound under its host's first address.
+            to = address_of(b), to[1]
         self.digest.update(f"{self.now_us} {a} {b} {len(datagram)} ".encode() + datagram)
         observed = self.routers.translate_outbound(a, source, to)
 
@@ -193,7 +212,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
 
         with (
             patch.object(udp, "UdpSocket", open_socket),
-            patch.object(udp, "local_address_for", lambda _family, _to: address_of(HOST.get())),
+            patch.object(udp, "local_address_for", lambda *_: self.current_address(HOST.get())),
             patch.object(features, "HAS_REUSEPORT", True),  # as on Linux
         ):
             yield
@@ -243,7 +262,7 @@ class VirtualSocket(trio.socket.SocketType):
         self.host = host
         self._network = network
         self._peer: VirtualSocket | None = None
-        self._ip, self._port = address_of(host), PORT
+        self._ip, self._port = network.current_address(host), PORT
         self._closed = False
         self._received = bytearray()
         self._error: OSError | None = None
@@ -287,7 +306,8 @@ class VirtualSocket(trio.socket.SocketType):
     @override
     async def bind(self, address: tuple[str, int]) -> None:
         """Bind to the port in `address`, or to a free one, on all addresses of the host."""
-        self._use_loopback_for(address)
+        if address[0] in {LOOPBACK, WILDCARD}:
+            self._ip = address[0]
         taken = self._network.listeners
         free = (port for port in count(FIRST_EPHEMERAL_PORT) if (self.host, port) not in taken)
         self._port = address[1] or next(free)
@@ -295,6 +315,15 @@ class VirtualSocket(trio.socket.SocketType):
     def _use_loopback_for(self, address: tuple[str, int]) -> None:
         if address[0] == LOOPBACK:
             self._ip = LOOPBACK
+
+    @property
+    def _has_lost_address(self) -> bool:
+        """True if the host of either end no longer has the address of this connection."""
+        network = self._network
+        return bool(network.moved) and any(
+            end is not None and end._ip not in {LOOPBACK, network.current_address(end.host)}
+            for end in (self, self._peer)
+        )
 
     @override
     def listen(self, backlog: int = 0) -> None:
@@ -335,10 +364,12 @@ class VirtualSocket(trio.socket.SocketType):
 
     @override
     async def connect(self, address: tuple[str, int]) -> None:
-        """Connect to a listener in one round trip. This blocks while the link is cut."""
+        """Connect to a listener in one round trip. This blocks while nobody answers."""
         self._use_loopback_for(address)
-        target = self.host if address[0] == LOOPBACK else host_at(address[0])
         network = self._network
+        target = self.host if address[0] == LOOPBACK else network.current_host(address[0])
+        if target is None or not self._ip:
+            await trio.sleep_forever()
         if "tcp" not in network.protocols and self.host not in network.phones:
             raise ConnectionRefusedError(
                 errno.ECONNREFUSED, "this simulated network does not carry TCP"

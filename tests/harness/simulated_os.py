@@ -70,6 +70,14 @@ def _skip_sync(_target: object) -> None:
     """Leave data in the real disk's cache, which no test can tell from a sync."""
 
 
+def simulated_network() -> VirtualNetwork:
+    """Return the network of the running simulation."""
+    network = trio.socket.set_custom_socket_factory(None)  # Trio has no other way to read it.
+    trio.socket.set_custom_socket_factory(network)
+    assert isinstance(network, VirtualNetwork), "the test does not run on the simulated system"
+    return network
+
+
 def run_simulated(
     main: Callable[[], Awaitable[Result]], seed: str, *, is_fast: bool = False
 ) -> Result:
