@@ -4,6 +4,7 @@ import logging
 from collections.abc import Callable
 from weakref import WeakKeyDictionary
 
+import trio
 from msgspec.structs import replace
 
 from node.clock import monotonic_ms
@@ -35,6 +36,11 @@ LINGER_MS = 5_000
 """How long the request of an uninvited computer stays listed after its link has closed.
 
 Otherwise a flood of short connections would change the list faster than anyone can read it.
+"""
+UNLISTED_SECONDS = 600
+"""How long a table that admits nobody is advertised after this computer joins a network or wakes.
+
+Its other computers may have new addresses too, and may arrive some minutes later.
 """
 WAKES_PER_SECOND = 2
 WAKES_BURST = 20
@@ -72,14 +78,23 @@ class JoinRequestHandler:
         self._is_open_to_nearby = True
 
     def advertisement(self, name: str, address: str) -> DiscoveredTable | None:
-        """Return what nearby players see of the table `name`, or None if it admits nobody."""
+        """Return what nearby players see of the table `name`, or None if it admits nobody.
+
+        For `UNLISTED_SECONDS`, such a table has a nameless advertisement, which no list shows.
+        """
         facts = self._role.admission_facts()
-        if facts is None or facts.me is None or facts.membership.admission_refusal():
-            return None
-        if not (facts.seats or facts.params.join_rule):
+        if facts is None or facts.me is None:
             return None
         invite = Invite(self._group.id, self._group.identity, b"", (address,))
-        return DiscoveredTable(name, self._role.own.member.nickname, invite, not facts.seats)
+        if (facts.seats or facts.params.join_rule) and not facts.membership.admission_refusal():
+            return DiscoveredTable(name, self._role.own.member.nickname, invite, not facts.seats)
+        return DiscoveredTable("", "", invite, has_started=True) if self._may_be_sought() else None
+
+    def _may_be_sought(self) -> bool:
+        """Return True if other computers of this table may not know this one's new address."""
+        if (runtime := self._group.runtime) is None or not runtime.mesh.other_peers:
+            return False
+        return trio.current_time() < runtime.mesh.woke_at + UNLISTED_SECONDS
 
     # The player.
 

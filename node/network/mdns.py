@@ -19,7 +19,7 @@ import msgspec
 import trio
 
 from node.errors import OperatorError
-from node.network.interfaces import local_addresses
+from node.network.interfaces import ADDRESS_POLL_SECONDS, local_addresses
 from node.network.invite import Invite, format_invite, parse_invite, rules_version_of
 from node.replica.genesis import RULES_VERSION
 from node.replica.names import validate_name
@@ -45,13 +45,14 @@ TABLES_MAX = 16
 """Maximum number of advertisements read in one search, which bounds the cost of a flood."""
 LOOPBACK_TIMEOUT_SECONDS = 0.5
 LAN_POLL_SECONDS = 5
-"""Interval between checks whether this computer's LAN address or the invite has changed."""
+"""Interval between checks whether a port mapping or a Bluetooth advertisement is outdated."""
 
 
 class DiscoveredTable(msgspec.Struct, frozen=True):
     """A table advertised nearby: its name, the advertising member's nickname, and an invite.
 
-    A table with another rules version has no invite. Its `version_text` says so.
+    A table with another rules version has no invite. Its `version_text` says so. Both names are
+    empty if the table admits nobody, and is advertised only so that its members find each other.
     """
 
     name: str
@@ -86,7 +87,8 @@ def distinct_games(tables: Iterable[DiscoveredTable]) -> tuple[DiscoveredTable, 
     for table in tables:
         invite = table.invite
         key = (invite.group, table.name) if invite and table.has_started else invite or table
-        games.setdefault(key, table)
+        if table.name:  # Otherwise it admits nobody.
+            games.setdefault(key, table)
     return tuple(games.values())
 
 
@@ -106,7 +108,7 @@ async def advertise_table(listen: Address, advertise: Advertise) -> None:
             if address is not None and table is not None:
                 nursery.start_soon(register_service, address, table)
             while current() == (address, table):
-                await wait_for_tick(LAN_POLL_SECONDS)
+                await wait_for_tick(ADDRESS_POLL_SECONDS)
             nursery.cancel_scope.cancel()
 
 
@@ -245,7 +247,8 @@ def parse_advertisement(
         text = Text("nearby_other_version", {"name": member})
         yield DiscoveredTable(name, member, None, version_text=text)
         return
-    if validate_name("table name", name) or validate_name("nickname", member):
+    is_listed = bool(name or member)
+    if is_listed and (validate_name("table name", name) or validate_name("nickname", member)):
         return
     with suppress(OperatorError):
         # Anyone nearby can advertise, and must not be able to make this node contact a server.

@@ -6,28 +6,37 @@ stored.
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
+from typing import Protocol
+
+from msgspec.structs import replace
 
 from consensus.protocol.validators import faults_tolerated
 from node.group.notices import Notices
-from node.group.open_group import LocalPlayer
+from node.group.open_group import LocalPlayer, OpenGroup
 from node.group.presence import Computer
-from node.network.interfaces import is_port_free
+from node.network.interfaces import ADDRESS_POLL_SECONDS, current_addresses, is_port_free
 from node.replica.genesis import MEMBERS_MAX, Descriptor
 from node.replica.names import TABLE_MARK, table_nickname
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
 from node.storage.files import status_file
+from node.storage.internet import public_hosts
 from node.storage.table_file import member_of
 from node.texts import Wording, as_clause
 from node.views.lobby import LobbyView
 from node.views.wording import fault_tolerance_text
 from transport.base import Address
+from transport.wakeup import wait_for_tick
 
 Show = Callable[[LobbyView | None, Wording], None]
 """A callback that shows the progress toward a table.
 
 It receives the lobby, or None outside one, and a sentence on what the node waits for, or "".
 """
+
+
+class _HostOrJoiner(Protocol):
+    own: Computer
 
 
 @contextmanager
@@ -77,6 +86,20 @@ def own_computer(player: LocalPlayer, addresses: Sequence[Address]) -> Computer:
         name = table_nickname(name.removesuffix(TABLE_MARK))
     member = member_of(player.keys, name)
     return Computer(member, tuple(map(str, addresses)), int(player.votes))
+
+
+async def follow_addresses(group: OpenGroup, role: _HostOrJoiner, listen: Address) -> None:
+    """Keep the addresses in `role.own` current, until cancelled.
+
+    The invite and the new table get them from there. They stay while this computer is offline.
+    """
+    while True:
+        await wait_for_tick(ADDRESS_POLL_SECONDS)
+        public = public_hosts(group.player.config.public, group.internet)
+        addresses = tuple(map(str, current_addresses(listen, public)))
+        if addresses and addresses != role.own.addresses:
+            role.own = replace(role.own, addresses=addresses)
+            group.wake()
 
 
 def describe_table(descriptor: Descriptor, notices: Notices) -> None:

@@ -1,9 +1,9 @@
 """The role of a node that follows an invite to a lobby or a running table (PROTOCOL 15.5)."""
 
-import math
 import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
+from functools import partial
 
 import trio
 from msgspec.structs import replace
@@ -30,6 +30,7 @@ from node.group.presence import (
 from node.group.roles.first_table import (
     Show,
     describe_table,
+    follow_addresses,
     own_computer,
     save_port,
     saved_port,
@@ -58,19 +59,20 @@ from node.storage.table_file import Table, member_of
 from node.texts import Text, Wording, as_clause
 from node.views.lobby import LobbyPlayer, LobbyView
 from node.views.versions import versions_text
-from transport.base import LinkClosed, LinkFault
+from transport.base import Address, LinkClosed, LinkFault, LinkRefused
 from transport.broker.rendezvous import Rendezvous
+from transport.endpoint import dial_first
 from transport.link import NO_CHAIN, Link
 
 REDIAL_SECONDS = 0.5
+SEARCH_PAUSE_SECONDS = 6.0
+"""The pause between searches of the LAN for an inviter whose link is lost."""
 UNANSWERED_SECONDS = 2
 """The pause after which an unattended server dials an inviter again that it has never reached."""
 ANSWER_SECONDS = 10
 """How long a joining node waits for the host's first status message, across all redials."""
 ASLEEP_SECONDS = 600.0
 """How long a joining node redials an inviter that may be asleep, or restarting in its lobby."""
-SEARCH_SECONDS = 5.0
-"""The pause between searches of the LAN for such an inviter, which may have a new address."""
 MOVING_SECONDS = 60.0
 """How long a joining node redials an inviter that closed the link while it had a table.
 
@@ -173,11 +175,11 @@ class Joiner:
 
     # The link to the inviter.
 
-    async def follow(self, rendezvous: Rendezvous | None) -> Table:
+    async def follow(self, listen: Address, rendezvous: Rendezvous | None) -> Table:
         """Dial the inviter, ask for a seat, and return the table at which this node will play.
 
         If the inviter cannot be reached, and this node has an unfinished game with the same group
-        of players, return that game's table instead.
+        of players, return that game's table instead. The node will listen on `listen` there.
 
         Raises:
             OperatorError: The inviter is unreachable, refuses, or sends invalid data.
@@ -211,6 +213,7 @@ class Joiner:
             nursery.start_soon(self._wait_for_seat)
             nursery.start_soon(self._keep_linked, link, dial)
             nursery.start_soon(self._require_answer)
+            nursery.start_soon(follow_addresses, group, self, listen)
             if rendezvous is not None:
                 nursery.start_soon(watch_outage, rendezvous, group.notices.warn_of_outage)
             if group.player.confirms:
@@ -234,22 +237,18 @@ class Joiner:
                 self._show(None, error.wording)
             await trio.sleep(UNANSWERED_SECONDS)
 
-    async def _dial_here_or_nearby(
-        self, dial: Callable[[], Awaitable[Link]], *, keeps_inviter: bool = False
-    ) -> Link:
+    async def _dial_here_or_nearby(self, dial: Callable[[], Awaitable[Link]]) -> Link:
         """Dial the inviter at the invite's addresses, and search the LAN if that fails.
 
         The search looks for the inviter and for other known computers of the group. It is needed
         because the addresses in an old invite may be outdated, and a different player of the group
-        may be hosting this time. With `keeps_inviter`, those other computers are not dialed.
+        may be hosting this time.
         """
         try:
             return await dial()
         except OperatorError:
             original = self._invite
             for found in await self._nearby_invites():
-                if keeps_inviter and found.host != original.host:
-                    continue
                 secret = original.secret if found.host == original.host else b""
                 self._invite = replace(
                     original, host=found.host, addresses=found.addresses, secret=secret
@@ -273,32 +272,54 @@ class Joiner:
     async def _keep_linked(self, link: Link, dial: Callable[[], Awaitable[Link]]) -> None:
         """Serve the link to the inviter, and redial whenever it closes.
 
-        Raises `OperatorError` after `MOVING_SECONDS` or `ASLEEP_SECONDS` without a link.
+        Meanwhile the node searches the LAN, because the inviter may have a new address. Raises
+        `OperatorError` after `MOVING_SECONDS` or `ASLEEP_SECONDS` without a link.
         """
+        ways = (dial, REDIAL_SECONDS), (self._dial_new_address, SEARCH_PAUSE_SECONDS)
         while True:
             async with aclosing(link):
                 fault = await self._group.peers.serve(link)
             has_table = self._host is not None and self._host.chain_id != NO_CHAIN
             is_moving = has_table and fault is not LinkFault.IDLE_TIMEOUT
+            deadline = trio.current_time() + (MOVING_SECONDS if is_moving else ASLEEP_SECONDS)
             old_program = link.peer_static
-            link = await self._redial(dial, MOVING_SECONDS if is_moving else ASLEEP_SECONDS)
+            attempts = [partial(self._redial, way, pause, deadline) for way, pause in ways]
+            await trio.sleep(REDIAL_SECONDS)
+            try:
+                link = await dial_first(attempts, lambda attempt: attempt())
+            except LinkRefused:
+                if self.driver.next_table is not None:
+                    return
+                raise OperatorError(Text("host_left")) from None
             # After a restart, the player looks at the lobby again. A signature may have been used.
             if link.peer_static != old_program and isinstance(self.driver.machine.state, Agreed):
                 self.driver.step(Cancel())
 
-    async def _redial(self, dial: Callable[[], Awaitable[Link]], seconds: float) -> Link:
-        deadline, search_at = trio.current_time() + seconds, trio.current_time() + SEARCH_SECONDS
-        while True:
-            await trio.sleep(REDIAL_SECONDS if self.driver.next_table is None else math.inf)
-            searches = trio.current_time() >= search_at
+    async def _redial(
+        self, dial: Callable[[], Awaitable[Link]], pause_seconds: float, deadline: float
+    ) -> Link:
+        """Repeat `dial`. Raises `LinkRefused` after `deadline`, or once the node has its table."""
+        while self.driver.next_table is None:
             with suppress(OperatorError):
-                if not searches:
-                    return await dial()
-                return await self._dial_here_or_nearby(dial, keeps_inviter=True)
-            if (now := trio.current_time()) >= deadline and self.driver.next_table is None:
-                raise OperatorError(Text("host_left"))
-            if searches:
-                search_at = now + SEARCH_SECONDS
+                return await dial()
+            if trio.current_time() >= deadline:
+                break
+            await trio.sleep(pause_seconds)
+        raise LinkRefused(LinkFault.BROKEN, "the inviter does not answer")
+
+    async def _dial_new_address(self) -> Link:
+        """Dial the inviter where it is advertised, unless the invite has that address already.
+
+        Anyone can forge an advertisement, so the invite changes only once the inviter has answered.
+        Raises `OperatorError` if it does not.
+        """
+        old = self._invite
+        nearby = (found for found in await self._nearby_invites() if found.host == old.host)
+        advertised = dict.fromkeys(address for found in nearby for address in found.addresses)
+        new = replace(old, addresses=tuple(a for a in advertised if a not in old.addresses))
+        link = await dial_inviter(self._group.player.keys, new, None, None, self.driver.counters)
+        self._invite = replace(old, addresses=(link.remote,))
+        return link
 
     async def _require_answer(self) -> None:
         await trio.sleep(ANSWER_SECONDS)
@@ -424,7 +445,7 @@ async def join_table(group: OpenGroup, invite: Invite, show: Show) -> Table:
         own = own_computer(player, addresses)
         joiner = Joiner(group, invite.with_internet(meeting), own, internet, show_lobby)
         async with open_rendezvous(meeting, credentials_of(player.keys)) as rendezvous:
-            table = await joiner.follow(rendezvous)
+            table = await joiner.follow(address, rendezvous)
     if table.chain_id not in stored:
         save_port(data_dir, config, address)
         if table.slot_of(group.identity) is not None and player.unattended is None:

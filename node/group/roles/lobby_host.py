@@ -22,6 +22,7 @@ from node.group.presence_sender import FAREWELL_SECONDS
 from node.group.roles.first_table import (
     Show,
     describe_table,
+    follow_addresses,
     own_computer,
     save_port,
     saved_port,
@@ -265,6 +266,7 @@ class LobbyHost:
                 with trying_to(f"listen on {listen}"):
                     await nursery.start(listener.serve, listen)
             nursery.start_soon(self._accept_brokered, listener)
+            nursery.start_soon(follow_addresses, group, self, listen)
             if player.bluetooth is not None:
                 local_links = player.bluetooth(group.id, NO_CHAIN)
                 if is_advertised:

@@ -3,13 +3,14 @@
 `next_table/offers.py` decides which of them are offered to the player.
 """
 
-from collections.abc import Callable
+import math
 from contextlib import suppress
 from weakref import WeakKeyDictionary
 
 import trio
 
 from node.errors import OperatorError
+from node.group.driver import Driver
 from node.group.next_table.branches import Branch
 from node.group.next_table.facts import MissedResult, OtherTable
 from node.group.next_table.offers import Offer
@@ -37,6 +38,13 @@ SEARCH_SECONDS = 30.0
 
 It applies if the node's own table has ended, or if the node plays there alone.
 """
+NEW_NETWORK_SECONDS = 15.0
+"""How long the pause between searches is short after this computer has joined a network or woken.
+
+If the other computers have moved too, only a search finds them. Within this time they advertise
+their new addresses, and the links to the old ones time out.
+"""
+NEW_NETWORK_PAUSE_SECONDS = 1.0
 
 
 class OtherTables:
@@ -101,22 +109,37 @@ class OtherTables:
         elif not has_run(self._group.player.data_dir, table.chain_id):
             self._history.check_start(table.descriptor, checkpoint)
 
-    async def search_lan(self, nursery: trio.Nursery, situation: Callable[[], Situation]) -> None:
+    async def search_lan(self, nursery: trio.Nursery, driver: Driver) -> None:
         """Look for the group's known computers on the LAN by mDNS, and dial those without a link.
 
         The search repeats until cancelled, but is skipped while the table is running and another
-        member is connected.
+        member is connected. Each step of `driver` can make it due.
         """
         group, runtime = self._group, self._runtime
         await trio.sleep(SEARCH_DELAY_SECONDS)
+        searched_at = trio.current_time() - SEARCH_SECONDS  # No pause applies to the first search.
         while True:
-            is_alone = not situation().has_company
-            if is_alone and mdns.lan_address(runtime.bound_addresses[0]) is not None:
+            await self._wait_until_search_is_due(driver, searched_at)
+            if mdns.lan_address(runtime.bound_addresses[0]) is not None:
                 with suppress(OperatorError):
                     for invite in await mdns.browse_invites(runtime.table.descriptor.group):
                         is_linked = invite.host in {group.identity, *group.peers.heard()}
                         if group.knows(invite.host) and not is_linked:
                             address = parse_address(invite.addresses[0])
                             nursery.start_soon(runtime.mesh.dial_group_member, invite.host, address)
-            is_stalled = not (situation().is_live or runtime.replica.final.membership.has_ended)
-            await trio.sleep(SEARCH_DELAY_SECONDS if is_stalled else SEARCH_SECONDS)
+            searched_at = trio.current_time()
+
+    async def _wait_until_search_is_due(self, driver: Driver, searched_at: float) -> None:
+        while trio.current_time() < (due_at := searched_at + self._search_pause(driver.situation)):
+            with trio.move_on_at(due_at):
+                await driver.stepped.changed.wait()
+
+    def _search_pause(self, now: Situation) -> float:
+        """Return the seconds between two searches of the LAN, or `inf` if none is needed."""
+        runtime = self._runtime
+        if now.has_company:
+            return math.inf
+        if trio.current_time() < runtime.mesh.woke_at + NEW_NETWORK_SECONDS:
+            return NEW_NETWORK_PAUSE_SECONDS
+        is_stalled = not (now.is_live or runtime.replica.final.membership.has_ended)
+        return SEARCH_DELAY_SECONDS if is_stalled else SEARCH_SECONDS

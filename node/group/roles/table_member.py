@@ -129,7 +129,7 @@ class TableMember:
             if driver.autopilot.server is not None:
                 nursery.start_soon(self._submit_motions, driver.autopilot.server)
             nursery.start_soon(self._join_other_tables)
-            nursery.start_soon(self._other_tables.search_lan, nursery, lambda: driver.situation)
+            nursery.start_soon(self._other_tables.search_lan, nursery, driver)
             try:
                 await driver.run()
             finally:
