@@ -326,6 +326,14 @@ def is_terminal(stream: IO[Any]) -> bool:
     return stream.isatty()
 
 
+def enable_escape_sequences() -> None:
+    """Make a Windows console on standard output interpret VT100 sequences, as terminals do."""
+    if sys.platform == "win32":
+        handle, mode = wintypes.HANDLE(msvcrt.get_osfhandle(sys.stdout.fileno())), wintypes.DWORD()
+        if _kernel32.GetConsoleMode(handle, ctypes.byref(mode)):
+            _kernel32.SetConsoleMode(handle, mode.value | _PROCESSED_OUTPUT | _VIRTUAL_TERMINAL)
+
+
 @contextmanager
 def on_sighup(stop: Callable[[], None]) -> Iterator[None]:
     """Call `stop` from a signal handler if the terminal closes, except on Windows or under nohup.
@@ -422,6 +430,7 @@ if sys.platform == "win32":
     _CREATE_NEW, _OPEN_EXISTING = 1, 3
     _DACL_INFORMATION, _SDDL_REVISION = 4, 1
     _PROTECTED_DACL, _FILE_OBJECT = 0x8000_0000, 1
+    _PROCESSED_OUTPUT, _VIRTUAL_TERMINAL = 1, 4
     _TOKEN_QUERY, _TOKEN_USER = 8, 1
     _JOB_EXTENDED_LIMITS, _JOB_LIMIT_PROCESS_MEMORY = 9, 0x100
     _SECURITY_BYTES_MAX = 1 << 17

@@ -27,6 +27,7 @@ from node.game.registry import DEFAULT_GAME, NUMBERS, PRESETS
 from node.game.session import COUNTDOWN_MS
 from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
+from node.output import READ_AHEAD_BYTES, wait_for_reader
 from node.replica.names import name_key, validate_name
 from node.results.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.settings.defaults import BUY_IN
@@ -394,6 +395,7 @@ async def _show_rolls(
         for roll in view.recent_rolls:
             if shown < roll.number <= rolls:
                 show("\n".join(render_roll(roll, [p.name for p in view.players])))
+        await wait_for_reader(except_bytes=READ_AHEAD_BYTES)
         shown = view.rolls
 
 

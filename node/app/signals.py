@@ -3,13 +3,16 @@
 import os
 import signal
 import sys
-from collections.abc import Awaitable, Callable
+from collections.abc import Awaitable, Callable, Iterator
+from contextlib import ExitStack, contextmanager
 from typing import TypeVar
 
+import click
 import trio
 
 from node.clock import RunningClock
 from node.errors import unwrap_operator_error
+from node.output import queued_output
 from node.system import STOP_SIGNAL_NAMES, on_sighup
 
 T = TypeVar("T")
@@ -17,10 +20,21 @@ T = TypeVar("T")
 _READ_BYTES = 4096
 
 
+@contextmanager
+def command_output() -> Iterator[None]:
+    """Apply `queued_output` to a `with` block, and in a command also to the report of its end."""
+    with ExitStack() as block:
+        context = click.get_current_context(silent=True)
+        stack = block if context is None else context.ensure_object(ExitStack)
+        stack.enter_context(queued_output())
+        yield
+
+
 def run_until_ended(main: Callable[[], Awaitable[T]], *, exit_on_eof: bool = False) -> T | None:
     """Run `main` under trio until it returns or the process is asked to stop.
 
-    Timeouts inside `main` do not count time during which the process was suspended.
+    Timeouts inside `main` do not count time during which the process was suspended. Printing
+    never blocks it; see `node.output`.
 
     Args:
         main: The command's async body.
@@ -34,7 +48,8 @@ def run_until_ended(main: Callable[[], Awaitable[T]], *, exit_on_eof: bool = Fal
         OperatorError: Raised by `main`, and unwrapped from any exception group.
         KeyboardInterrupt: On Ctrl-C, after `main` has cleaned up.
     """
-    return trio.run(_run, main, exit_on_eof, clock=RunningClock())
+    with command_output():
+        return trio.run(_run, main, exit_on_eof, clock=RunningClock())
 
 
 async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:

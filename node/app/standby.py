@@ -18,7 +18,7 @@ from contextlib import contextmanager, suppress
 import trio
 
 from node.errors import OperatorError
-from node.recording.stderr_log import drain_stderr_log
+from node.output import FLUSH_SECONDS, drain_output
 from node.storage.config import DataDir
 from node.storage.files import lock_data_dir
 from node.system import fork_with_pipe
@@ -36,6 +36,8 @@ LOCK_TIMEOUT_SECONDS = 2
 """How long the standby waits for the dead primary's directory lock to be released."""
 UPTIME_SECONDS_MIN = 60
 """A node that crashes this soon after its start is not replaced, as it would crash again."""
+FORK_FLUSH_SECONDS = 0.2
+"""How long a fork waits for the thread that writes output to end. It delays a takeover."""
 _HEARTBEAT, _SHUTDOWN = b".", b"!"
 
 
@@ -98,7 +100,7 @@ def fork_standby(data_dir: DataDir) -> Heartbeat:
     reason = ""
     while True:
         primary_pid = os.getpid()
-        drain_stderr_log()
+        drain_output(FORK_FLUSH_SECONDS)
         try:
             is_standby, pipe = fork_with_pipe()
         except OSError as error:
@@ -110,7 +112,7 @@ def fork_standby(data_dir: DataDir) -> Heartbeat:
         reason = _watch_primary(pipe, primary_pid)
         os.close(pipe)
         if not reason or not _wait_for_lock(data_dir):
-            drain_stderr_log()
+            drain_output(FLUSH_SECONDS)
             os._exit(0)
         tell(
             f"bitcraps: the node in {data_dir.root} {reason}; process {os.getpid()} is taking over"

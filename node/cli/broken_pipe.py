@@ -24,11 +24,17 @@ class BrokenPipeGroup(click.Group):
         """Run the command and return its result, or `EXIT_BROKEN_PIPE` on a closed pipe."""
         try:
             return super().invoke(ctx)
-        except OSError as error:
+        except (OSError, ExceptionGroup) as error:
             _discard_unwritable_output()
-            if not is_broken_pipe(error):
+            if not _is_only_a_broken_pipe(error):
                 raise
             return EXIT_BROKEN_PIPE
+
+
+def _is_only_a_broken_pipe(error: Exception) -> bool:
+    if isinstance(error, ExceptionGroup):
+        return all(map(_is_only_a_broken_pipe, error.exceptions))
+    return isinstance(error, OSError) and is_broken_pipe(error)
 
 
 def _discard_unwritable_output() -> None:

@@ -28,6 +28,7 @@ from node.cli.status import roll_to_dict
 from node.cli.table_options import game_option
 from node.errors import OperatorError, trying_to
 from node.game.params import KB_PER_MINUTE_MAX
+from node.output import wait_for_reader
 from node.results.inspection import NodeSummary, common_height
 from node.storage.config import DataDir
 from node.storage.folder import kept_or_temporary
@@ -129,6 +130,7 @@ def _run_bots_only(plan: DemoPlan, as_json: bool) -> int:
             click.echo(json.dumps(_report_to_dict(report)))
         elif report.difference is None:
             click.echo(_report_text(report))
+        await wait_for_reader()
         if report.difference is not None:
             click.echo(f"bitcraps: the nodes disagree: {report.difference}", err=True)
             return 1

@@ -6,7 +6,7 @@ import click
 from msgspec.structs import replace
 
 from node.app.run import RunOptions, attach_terminal, run_node
-from node.app.signals import run_until_ended
+from node.app.signals import command_output, run_until_ended
 from node.app.standby import fork_standby
 from node.bots.strategies import check_strategy
 from node.cli.options import command_text, data_option, input_validation, require_table, unlock
@@ -21,6 +21,7 @@ from node.cli.run_options import (
 from node.control.control_socket import open_control
 from node.errors import OperatorError
 from node.lifecycle.node import Node, NodeOptions
+from node.output import wait_for_reader
 from node.storage.config import DataDir, read_config
 from node.storage.files import read_status_file
 from node.storage.table_file import rules_of
@@ -49,11 +50,13 @@ def run(data_dir: DataDir, options: RunOptions, standby: bool) -> None:
     if not standby:
         run_until_ended(serve, exit_on_eof=options.exit_on_eof)
         return
-    heartbeat = fork_standby(data_dir)
-    with heartbeat.running():
-        # Start the heartbeat only once the node runs. Otherwise the standby would kill a node that
-        # starts slowly, and then be killed by its own standby for the same reason.
-        run_until_ended(partial(serve, at_table=heartbeat.beat), exit_on_eof=options.exit_on_eof)
+    with command_output():
+        heartbeat = fork_standby(data_dir)
+        with heartbeat.running():
+            # Start the heartbeat only once the node runs. Otherwise the standby would kill a node
+            # that starts slowly, and then be killed by its own standby for the same reason.
+            serve = partial(serve, at_table=heartbeat.beat)
+            run_until_ended(serve, exit_on_eof=options.exit_on_eof)
 
 
 def _resume_current(node: Node) -> None:
@@ -125,3 +128,4 @@ async def _run_lines(data_dir: DataDir, lines: tuple[str, ...]) -> None:
     async with await open_control(data_dir.root) as node:
         for line in lines:
             print_answer(await run_line(node, line))
+            await wait_for_reader()

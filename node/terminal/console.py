@@ -5,7 +5,7 @@ import os
 import shutil
 import sys
 from collections.abc import AsyncIterator, Awaitable, Callable
-from contextlib import asynccontextmanager, suppress
+from contextlib import asynccontextmanager
 from functools import partial
 from typing import TypeAlias
 
@@ -15,6 +15,7 @@ import trio
 from node.control.commands import LINE_CHARS_MAX
 from node.control.control import NodeAccess
 from node.errors import NoTableError, OperatorError
+from node.output import READ_AHEAD_BYTES, wait_for_reader
 from node.qr import NARROW_BORDER, qr_text
 from node.system import is_stderr_a_log, is_terminal
 from node.terminal.completion import Complete
@@ -56,6 +57,8 @@ class Keyboard:
         While the user types, the Tab key calls `complete` to get completions of the line.
         """
         self._complete = complete
+        if not is_terminal(sys.stdin):
+            await wait_for_reader(except_bytes=READ_AHEAD_BYTES)
         return await self._lines.receive()
 
     async def read_input(self) -> None:
@@ -85,13 +88,19 @@ class Keyboard:
 async def keyboard() -> AsyncIterator[Keyboard]:
     """Yield the source of input lines. In a terminal, a prompt is open until the block ends.
 
+    If the lines come from a pipe or a file, the block ends only when all answers are written.
+
     Raises:
         OperatorError: The block has ended, and a command from a pipe or a file had failed.
     """
     read = Keyboard()
     async with trio.open_nursery() as nursery:
         nursery.start_soon(read.read_input)
-        yield read
+        try:
+            yield read
+        finally:
+            if not is_terminal(sys.stdin):
+                await wait_for_reader()
         nursery.cancel_scope.cancel()
     if read.failures and not is_terminal(sys.stdin):
         raise OperatorError(f"{plural(read.failures, 'command')} failed")
@@ -131,8 +140,7 @@ def tell(text: str) -> None:
 def tell_secret(text: str) -> None:
     """Like `tell`, but use standard output if standard error is a log."""
     if is_stderr_a_log():
-        with suppress(OSError):  # A script may have read only the invite.
-            click.echo(text)
+        click.echo(text)
     else:
         tell(text)
 

@@ -8,6 +8,7 @@ Importing prompt_toolkit is slow, so import this module only to open a prompt.
 
 import asyncio
 import errno
+import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
@@ -22,10 +23,13 @@ from prompt_toolkit.completion import Completer, Completion
 from prompt_toolkit.document import Document
 from prompt_toolkit.filters import Condition
 from prompt_toolkit.key_binding import KeyBindings
+from prompt_toolkit.output import ColorDepth
+from prompt_toolkit.output.vt100 import Vt100_Output
 from prompt_toolkit.renderer import CPR_Support
 from typing_extensions import override
 
-from node.system import is_terminal, raise_sighup, suspend_job
+from node.output import FLUSH_SECONDS, drain_output
+from node.system import enable_escape_sequences, is_terminal, raise_sighup, suspend_job
 from node.terminal.completion import Complete
 from transport.asyncio_thread import asyncio_thread
 
@@ -43,15 +47,16 @@ async def run_prompt(on_line: Callable[[str], None], complete: Complete) -> None
     """
     token = trio.lowlevel.current_trio_token()
     app = _create_prompt(lambda line: token.run_sync_soon(on_line, line), complete, token)
+    enable_escape_sequences()
     async with asyncio_thread() as thread:
-        with ExitStack() as stack, suppress(EOFError):
+        with ExitStack() as stack:
             stack.enter_context(redirect_stdout(_AbovePrompt(sys.stdout, app, thread.loop)))
             if is_terminal(sys.stderr):
                 stack.enter_context(redirect_stderr(_AbovePrompt(sys.stderr, app, thread.loop)))
             try:
                 await thread.call(app.run_async(handle_sigint=False))
-            except OSError as error:
-                if error.errno != errno.EIO:
+            except (EOFError, OSError) as error:
+                if isinstance(error, OSError) and error.errno != errno.EIO:
                     raise
                 raise_sighup()  # The terminal has closed, and its own signal can come much later.
 
@@ -66,6 +71,8 @@ def _create_prompt(
         complete_while_typing=False,
         key_bindings=keys,
         erase_when_done=True,
+        # The default output on Windows calls the console directly, and not through `sys.stdout`.
+        output=Vt100_Output.from_pty(sys.stdout, os.environ.get("TERM"), ColorDepth.from_env()),
     )
 
     def accept(buffer: Buffer) -> bool:
@@ -76,6 +83,8 @@ def _create_prompt(
 
     async def suspend(_event: object) -> None:
         async with in_terminal():
+            # The prompt must be erased before the shell writes.
+            await asyncio.to_thread(drain_output, FLUSH_SECONDS)
             await asyncio.to_thread(
                 lambda: trio.from_thread.run_sync(suspend_job, trio_token=token)
             )
@@ -104,7 +113,7 @@ class _AbovePrompt:
     """Text stream that prints each complete line above the prompt.
 
     prompt_toolkit's `patch_stdout` turns the terminal's echo on for each write, so a key that is
-    pressed at that moment lands in the output. It also queues without limit if the terminal stalls.
+    pressed at that moment lands in the output.
     """
 
     def __init__(
@@ -129,6 +138,6 @@ class _AbovePrompt:
         lines, newline, self._unfinished_line = (self._unfinished_line + text).rpartition("\n")
         if newline:
             self._app.renderer.erase()
-            print(lines, file=self._stream, flush=True)
+            self._stream.write(lines + newline)
             self._app.invalidate()
         return len(text)

@@ -265,6 +265,8 @@ def test_reader_that_falls_behind_stalls_nothing_and_gets_the_newest_lines() -> 
     with subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, text=True) as process:
         read_until(process.stdout, "done")
         _, errors = process.communicate("\n", TIMEOUT_SECONDS)
-    texts = [json.loads(line)["text"] for line in errors.splitlines()]
+    events = [json.loads(line) for line in errors.splitlines()]
+    texts = [event["text"] for event in events if event["event"] == "notice"]
     assert (texts[-2], "UserWarning: last" in texts[-1]) == ("line 7999", True)
-    assert len(texts) < 8_000
+    dropped = sum(event["lines"] for event in events if event["event"] == "output dropped")
+    assert (dropped > 0, len(texts) + dropped) == (True, 8_001)
