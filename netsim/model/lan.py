@@ -64,7 +64,7 @@ class VirtualLan:
             raise OSError(errno.EADDRINUSE, "Address already in use")
         yield
 
-    async def _advertise(self, _address: Address, table: DiscoveredTable) -> None:
+    async def _advertise(self, _address: Address, table: DiscoveredTable, _warn: object) -> None:
         self._advertised.append(entry := (HOST.get(), table))
         try:
             await trio.sleep_forever()

@@ -74,7 +74,7 @@ class Home(OwnerPage):
         super().__init__(node, routes, nursery)
         self._data_dir = node.data_dir
         self._update(nickname=_saved_nickname(node.data_dir))
-        self._nearby = NearbyTables(lambda: self._update(nearby=self._nearby.listing()))
+        self._nearby = NearbyTables(self._show_nearby)
         self._games: list[StoredGame] = []
         self._send_away_task, self._away_tasks = trio.open_memory_channel[AwayTask](1)
         self._away_task_scope = trio.CancelScope()
@@ -107,6 +107,9 @@ class Home(OwnerPage):
             self._update(error=self._report(error))
         if (group := self._node.group) is not None and group.roster.declines_phones:
             self._opens_guests = False
+
+    def _show_nearby(self) -> None:
+        self._update(nearby=self._nearby.listing(), nearby_problem=self._nearby.problem)
 
     async def _run_away_tasks(self) -> None:
         while True:

@@ -10,7 +10,7 @@ from node.errors import ErrorCode, OperatorError
 from node.network import mdns
 from node.network.invite import Invite
 from node.network.mdns import DiscoveredTable, distinct_games
-from node.texts import Text
+from node.texts import Text, Wording
 from node.watched import Watched
 from node.web.state.lobby import NearbyTable
 from transport.base import parse_address
@@ -29,8 +29,10 @@ class NearbyTables:
     """
 
     def __init__(self, on_change: Callable[[], None]) -> None:
-        """Create an empty list. `on_change` is called whenever `listing` may have changed."""
+        """Create an empty list. `on_change` is called when `listing` or `problem` may change."""
         self._on_change = on_change
+        self.problem: Wording = ""
+        """Why the last search of the local network failed, or ""."""
         # The last two searches, by whether they used Bluetooth. A reply can get lost in one.
         self._searches: dict[bool, list[tuple[DiscoveredTable, ...]]] = {False: [], True: []}
         self._tables: dict[str, DiscoveredTable] = {}  # In the order in which they appeared.
@@ -54,10 +56,16 @@ class NearbyTables:
 
     async def _repeat(self, search: Search, is_bluetooth: bool) -> None:
         while True:
+            found: Iterable[DiscoveredTable] = ()
+            problem: Wording = ""
             try:
-                self.update(await search(), is_bluetooth=is_bluetooth)
-            except OperatorError:  # There is no network now, or a firewall blocks the search.
-                self.update((), is_bluetooth=is_bluetooth)
+                found = await search()
+            except OperatorError as error:
+                # Only a `Text` is translated. Being offline, for example, needs no message here.
+                problem = error.wording if isinstance(error.wording, Text) else ""
+            if not is_bluetooth:
+                self.problem = problem
+            self.update(found, is_bluetooth=is_bluetooth)
             await trio.sleep(BROWSE_PAUSE_SECONDS)
 
     def update(self, found: Iterable[DiscoveredTable], *, is_bluetooth: bool = False) -> None:

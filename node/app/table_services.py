@@ -85,7 +85,7 @@ async def _advertise(table: OpenTable) -> None:
     advertise = partial(table.driver.requests.advertisement, runtime.table.descriptor.name)
     advertisement = runtime.bound_addresses[0], advertise
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(advertise_table, *advertisement)
+        nursery.start_soon(advertise_table, *advertisement, table.group.notices.warn_of_discovery)
         while runtime.mesh.local_links is not None:
             runtime.mesh.local_links.advertise(*advertisement)  # The table may have been locked.
             await wait_for_tick(LAN_POLL_SECONDS)

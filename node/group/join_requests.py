@@ -77,7 +77,7 @@ class JoinRequestHandler:
         """Let nearby computers ask to join without an invite."""
         self._is_open_to_nearby = True
 
-    def advertisement(self, name: str, address: str) -> DiscoveredTable | None:
+    def advertisement(self, name: str, *addresses: str) -> DiscoveredTable | None:
         """Return what nearby players see of the table `name`, or None if it admits nobody.
 
         For `UNLISTED_SECONDS`, such a table has a nameless advertisement, which no list shows.
@@ -85,7 +85,7 @@ class JoinRequestHandler:
         facts = self._role.admission_facts()
         if facts is None or facts.me is None:
             return None
-        invite = Invite(self._group.id, self._group.identity, b"", (address,))
+        invite = Invite(self._group.id, self._group.identity, b"", addresses)
         if (facts.seats or facts.params.join_rule) and not facts.membership.admission_refusal():
             return DiscoveredTable(name, self._role.own.member.nickname, invite, not facts.seats)
         return DiscoveredTable("", "", invite, has_started=True) if self._may_be_sought() else None

@@ -91,6 +91,10 @@ class Notices:
         """Show why no relay can be reached, or withdraw that warning if `outage` is None."""
         self.warn_about("relays", Text("warning_relay_outage", outage.values) if outage else "")
 
+    def warn_of_discovery(self, text: Wording) -> None:
+        """Show why nearby players cannot find the table, or withdraw that warning with ""."""
+        self.warn_about("discovery", text)
+
     def warn_of_copy(self, text: Wording) -> None:
         """Set the warning that another computer has this player's keys, or clear it with ""."""
         self.warn_about("copy", text)

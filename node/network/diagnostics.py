@@ -232,6 +232,13 @@ async def _check_bluetooth() -> DiagnosticResult:
 
 
 def _check_mdns() -> DiagnosticResult:
+    if mdns.is_port_taken():
+        return DiagnosticResult(
+            "discovery", False,
+            f"another program has taken port {mdns.PORT} (UDP), so this computer can neither find "
+            "tables nor be found without a link",
+            "use a link, or quit that program",
+        )  # fmt: skip
     if not mdns.multicast_works():
         return DiagnosticResult(
             "discovery", False,

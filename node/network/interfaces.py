@@ -18,7 +18,7 @@ import msgspec
 
 from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
-from transport.base import Address
+from transport.base import Address, parse_address
 from transport.features import ignore_closing_connections
 from transport.udp.sockets import local_address_for
 
@@ -258,6 +258,14 @@ def is_in_own_subnet(host: str) -> bool:
                 prefix = ip.max_prefixlen
             if ip in ipaddress.ip_network(f"{entry.address}/{prefix}", strict=False):
                 return True
+    return False
+
+
+def is_neighbor(text: str) -> bool:
+    """Return True if the address `text` (`HOST:PORT`) is in a local subnet and is not loopback."""
+    address = parse_address(text)
+    with suppress(ValueError):  # It is a host name.
+        return not address.is_loopback and is_in_own_subnet(address.host)
     return False
 
 

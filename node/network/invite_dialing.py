@@ -9,7 +9,7 @@ from functools import partial
 from node.errors import OperatorError
 from node.network.address_book import dialable
 from node.network.broker_links import relay_outage
-from node.network.interfaces import is_in_own_subnet
+from node.network.interfaces import is_neighbor
 from node.network.invite import Invite
 from node.network.mesh import LocalLinkFactory
 from node.storage.keystore import Keys, credentials_of
@@ -73,7 +73,7 @@ def _failure_text(failures: Mapping[str, LinkRefused], *, has_bluetooth: bool) -
     home with the same subnet all look alike. `failures` has the error for each of the host's
     addresses. If some of those are in this computer's subnet, the message concentrates on them.
     """
-    near = {text: error for text, error in failures.items() if _is_neighbor(text)}
+    near = {text: error for text, error in failures.items() if is_neighbor(text)}
     if has_bluetooth and not near:
         return Text("host_silent_bluetooth")
     for text, error in failures.items():
@@ -92,11 +92,3 @@ def _failure_text(failures: Mapping[str, LinkRefused], *, has_bluetooth: bool) -
     if near:
         return Text("host_silent_nearby", {"addresses": tuple(near)})
     return Text("host_silent_outside", {"addresses": tuple(failures)})
-
-
-def _is_neighbor(text: str) -> bool:
-    """Return True if the address `text` (`HOST:PORT`) is in a local subnet and is not loopback."""
-    address = parse_address(text)
-    with suppress(ValueError):  # It is a host name.
-        return not address.is_loopback and is_in_own_subnet(address.host)
-    return False

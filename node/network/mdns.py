@@ -5,6 +5,7 @@ uninvited. Advertisements from other nodes are unauthenticated, so they are trea
 input.
 """
 
+import errno
 import logging
 import os
 import socket
@@ -13,13 +14,18 @@ import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import suppress
 from functools import partial
-from typing import TYPE_CHECKING, TypeAlias
+from typing import TYPE_CHECKING, Protocol
 
 import msgspec
 import trio
 
 from node.errors import OperatorError
-from node.network.interfaces import ADDRESS_POLL_SECONDS, local_addresses
+from node.network.interfaces import (
+    ADDRESS_POLL_SECONDS,
+    current_addresses,
+    is_neighbor,
+    local_addresses,
+)
 from node.network.invite import Invite, format_invite, parse_invite, rules_version_of
 from node.replica.genesis import RULES_VERSION
 from node.replica.names import validate_name
@@ -35,14 +41,24 @@ log = logging.getLogger(__name__)
 
 GROUP, IPV6_GROUP, PORT = "224.0.0.251", "ff02::fb", 5353  # RFC 6762, section 3
 SERVICE = "_bitcraps._udp.local."
+_TYPE_PTR, _TYPE_TXT, _CLASS_IN = 12, 16, 1  # RFC 1035, 3.2
 BROWSE_SECONDS = 2.0
 """How long to collect mDNS responses.
 
 It allows for a responder that delays its answer by 1.2 s because it has just answered another
 query, and for the retransmission of a lost query.
 """
+FOLLOW_UP_SECONDS = 0.5
+"""How long a search then waits for the text records that the responses have left out."""
 TABLES_MAX = 16
-"""Maximum number of advertisements read in one search, which bounds the cost of a flood."""
+"""Maximum number of tables in a list. `mdns_limits` bounds the advertisements in one search."""
+GROUP_INVITES_MAX = 32
+"""Maximum number of one group's advertised invites that are tried, because they may be forged."""
+INVITE_KEYS, INVITE_PART_CHARS = ("invite", "invite2", "invite3"), 240
+"""A key and its value have at most 255 bytes (RFC 6763, 6.1), so a long invite is split.
+
+Three parts hold an invite with the maximum number of IPv6 addresses.
+"""
 LOOPBACK_TIMEOUT_SECONDS = 0.5
 LAN_POLL_SECONDS = 5
 """Interval between checks whether a port mapping or a Bluetooth advertisement is outdated."""
@@ -68,48 +84,59 @@ class DiscoveredTable(msgspec.Struct, frozen=True):
         return self.invite
 
 
-Advertise: TypeAlias = Callable[[str], DiscoveredTable | None]
-"""Callback that is given this node's address and returns the table to advertise.
+class Advertise(Protocol):
+    """Callback that describes the table to advertise."""
 
-It returns None if the table accepts no players.
-"""
+    def __call__(self, *addresses: str) -> DiscoveredTable | None:
+        """Return the table with an invite to `addresses`, or None if it accepts no players."""
 
 
 def distinct_games(tables: Iterable[DiscoveredTable]) -> tuple[DiscoveredTable, ...]:
-    """Return `tables` without duplicates, keeping the first advertisement of each.
+    """Return the first advertisement of each game in `tables`, for at most `TABLES_MAX` games.
 
     All advertisements of a running game are duplicates, because every member advertises it and any
     of them can take a join request. Advertisements of a lobby are duplicates only if their invites
     are equal. A lobby has one host, so a differing invite may be forged, and must not hide the real
-    one.
+    one. Tables with another rules version come last, and are told apart only by their names.
     """
     games: dict[object, DiscoveredTable] = {}
-    for table in tables:
+    for table in sorted(tables, key=lambda table: table.invite is None):
         invite = table.invite
-        key = (invite.group, table.name) if invite and table.has_started else invite or table
+        key = (invite.group, table.name) if invite and table.has_started else invite or table.name
         if table.name:  # Otherwise it admits nobody.
             games.setdefault(key, table)
-    return tuple(games.values())
+    return tuple(games.values())[:TABLES_MAX]
 
 
-async def advertise_table(listen: Address, advertise: Advertise) -> None:
-    """Advertise a table by mDNS until cancelled, following changes of LAN address and invite.
+async def advertise_table(
+    listen: Address, advertise: Advertise, warn: Callable[[Wording], None]
+) -> None:
+    """Advertise a table by mDNS until cancelled, following changes of LAN addresses and invite.
 
-    Nothing is advertised while the node listens on loopback only.
+    Nothing is advertised while the node listens on loopback only. `warn` is called with a warning
+    for the player while the mDNS port is taken, and with "" to withdraw it.
     """
 
-    def current() -> tuple[Address | None, DiscoveredTable | None]:
-        address = lan_address(listen)
-        return address, None if address is None else advertise(str(address))
+    def current() -> tuple[tuple[Address, ...], DiscoveredTable | None]:
+        addresses = _advertised_addresses(listen)
+        return addresses, advertise(*map(str, addresses)) if addresses else None
 
     while True:
-        address, table = current()
+        addresses, table = current()
         async with trio.open_nursery() as nursery:
-            if address is not None and table is not None:
-                nursery.start_soon(register_service, address, table)
-            while current() == (address, table):
+            if table is not None:
+                nursery.start_soon(register_service, addresses[0], table, warn)
+            while current() == (addresses, table):
                 await wait_for_tick(ADDRESS_POLL_SECONDS)
             nursery.cancel_scope.cancel()
+
+
+def _advertised_addresses(listen: Address) -> tuple[Address, ...]:
+    """Return the node's addresses except those in a VPN, or none if it is not on a LAN."""
+    if lan_address(listen) is None:
+        return ()
+    tunnels = {address.ip for address in local_addresses() if address.is_tunnel}
+    return tuple(address for address in current_addresses(listen, ()) if address.ip not in tunnels)
 
 
 def lan_address(listen: Address) -> Address | None:
@@ -128,30 +155,41 @@ def lan_address(listen: Address) -> Address | None:
 
 
 def _open_zeroconf() -> "Zeroconf":
-    """Start mDNS on all interfaces: over IPv4, or over IPv6 if that is all the LAN has."""
+    """Start mDNS on each LAN: over IPv4, or over IPv6 if that is all the best LAN has.
+
+    A VPN is left out, because a table would be listed there without an address that works.
+    """
     from node.network.mdns_limits import limited_zeroconf
 
-    is_ipv6 = any(address.ip.version == 6 for address in local_addresses()[:1])
-    return limited_zeroconf(is_ipv6=is_ipv6)
+    ips = [address.ip for address in local_addresses() if not address.is_tunnel]
+    return limited_zeroconf([str(ip) for ip in ips if ip.version == ips[0].version])
 
 
-async def register_service(address: Address, table: DiscoveredTable) -> None:
-    """Answer mDNS queries with `table` until cancelled. A failure is only logged."""
+async def register_service(
+    address: Address, table: DiscoveredTable, warn: Callable[[Wording], None]
+) -> None:
+    """Answer mDNS queries with `table` until cancelled.
+
+    If the mDNS port is taken, this calls `warn` and waits for it. Any other failure is only logged.
+    """
     from zeroconf import Error, ServiceInfo
 
+    try:
+        while is_port_taken():
+            warn(Text("nearby_cannot_advertise", {"port": str(PORT)}))
+            await wait_for_tick(LAN_POLL_SECONDS)
+    finally:
+        warn("")
     label = os.urandom(6).hex()
     try:
         info = ServiceInfo(
             SERVICE,
             f"{label}.{SERVICE}",
             port=address.port,
-            properties={
-                "invite": format_invite(table.require_invite()), "table": table.name,
-                "member": table.member, "started": "yes" if table.has_started else "",
-            },
+            properties=_properties_of(table),
             parsed_addresses=[address.host],
             server=f"{label}.local.",
-        )  # fmt: skip
+        )
         responder = _open_zeroconf()
     except OSError as error:  # no network, or an address that DNS cannot represent
         log.warning("mDNS advertisement failed reason=%s", error)
@@ -168,13 +206,25 @@ async def register_service(address: Address, table: DiscoveredTable) -> None:
             await trio.to_thread.run_sync(responder.close)
 
 
+def _properties_of(table: DiscoveredTable) -> dict[str, str]:
+    """Return the keys and values of the text record that advertises `table`."""
+    invite = format_invite(table.require_invite())
+    parts = (invite[at : at + INVITE_PART_CHARS] for at in range(0, len(invite), INVITE_PART_CHARS))
+    return {
+        **dict(zip(INVITE_KEYS, parts, strict=False)),
+        "table": table.name,
+        "member": table.member,
+        "started": "yes" if table.has_started else "",
+    }
+
+
 async def browse_tables() -> tuple[DiscoveredTable, ...]:
     """Search the LAN by mDNS and return each advertisement once.
 
     Every member of a running table advertises it, so several can have the same group id.
 
     Raises:
-        OperatorError: There is no network, or a firewall blocks multicast.
+        OperatorError: There is no network, the mDNS port is taken, or a firewall blocks multicast.
     """
     return await trio.to_thread.run_sync(_browse, abandon_on_cancel=True)
 
@@ -182,41 +232,15 @@ async def browse_tables() -> tuple[DiscoveredTable, ...]:
 async def browse_invites(group: bytes) -> list[Invite]:
     """Return the advertised invites to a group. Raises `OperatorError` as `browse_tables` does."""
     invites = (table.invite for table in await browse_tables())
-    return [invite for invite in invites if invite and invite.group == group]
+    return [invite for invite in invites if invite and invite.group == group][:GROUP_INVITES_MAX]
 
 
 def _browse() -> tuple[DiscoveredTable, ...]:
-    from zeroconf import DNSQuestionType, Error, ServiceBrowser, ServiceInfo, ServiceStateChange
+    import asyncio
 
-    labels = dict[str, None]()
-    infos: list[ServiceInfo] = []
-
-    def on_service_changed(name: str, state_change: ServiceStateChange, **_: object) -> None:
-        if state_change is not ServiceStateChange.Removed and len(labels) < TABLES_MAX:
-            labels[name] = None
-
-    try:
-        client = _open_zeroconf()
-    except OSError as error:
-        raise OperatorError(
-            f"this computer is not connected to a network ({error.strerror})"
-        ) from None
-    # Request multicast responses. A unicast response would reach only one of the local programs
-    # that share the mDNS port (RFC 6762, 15.1).
-    question_type = DNSQuestionType.QM
-    try:
-        # The browser has a thread of its own, which closing the client does not stop.
-        with ServiceBrowser(client, SERVICE, [on_service_changed], question_type=question_type):
-            time.sleep(BROWSE_SECONDS)
-        for label in labels:
-            with suppress(Error):  # An advertised name may not be a valid service name.
-                info = ServiceInfo(SERVICE, label)
-                # This fails without an address record, which `mdns_limits` drops if it comes alone.
-                # The text record is enough, because its invite has the address.
-                info.request(client, timeout=500, question_type=question_type)
-                infos.append(info)
-    finally:
-        client.close()
+    if is_port_taken():
+        raise OperatorError(Text("nearby_cannot_search", {"port": str(PORT)}))
+    infos = asyncio.run(_collect_services())
     # Anyone can copy a group's id, so an advertisement must not replace one that leads elsewhere.
     found = (table for info in infos for table in _parse_service(info))
     tables = {table.invite or table: table for table in found}
@@ -227,19 +251,82 @@ def _browse() -> tuple[DiscoveredTable, ...]:
     return tuple(tables.values())
 
 
+async def _collect_services() -> list["ServiceInfo"]:
+    """Query the LAN, and return each service with its text record. This runs in asyncio.
+
+    zeroconf's `ServiceBrowser` is not used. It repeats the names that it has heard in its queries,
+    and so sends none after it has heard a name that it cannot encode.
+    """
+    import asyncio
+
+    from zeroconf import Error, ServiceInfo
+    from zeroconf._dns import DNSPointer, DNSText
+    from zeroconf.asyncio import AsyncZeroconf
+
+    try:
+        client = _open_zeroconf()
+    except OSError as error:
+        raise OperatorError(
+            f"this computer is not connected to a network ({error.strerror})"
+        ) from None
+    cache = client.cache
+    async with AsyncZeroconf(zc=client):
+        await client.async_wait_for_start()
+        for _ in range(2):
+            _send_query(client, SERVICE, _TYPE_PTR)
+            await asyncio.sleep(BROWSE_SECONDS / 2)
+        records = cache.entries_with_name(SERVICE)
+        names = [record.alias for record in records if isinstance(record, DNSPointer)]
+        incomplete = [
+            name for name in names if not cache.get_by_details(name, _TYPE_TXT, _CLASS_IN)
+        ]
+        if incomplete:
+            for name in incomplete:
+                with suppress(Error):  # The name may be too long to encode.
+                    _send_query(client, name, _TYPE_TXT)
+            await asyncio.sleep(FOLLOW_UP_SECONDS)
+        # The text record is enough, because its invite has the addresses. Its pointer may be gone,
+        # because a single record with the cache-flush bit removes all others of its name.
+        return [
+            ServiceInfo(SERVICE, SERVICE, properties=record.text)
+            for name in cache.names()
+            if name.endswith(f".{SERVICE}")
+            for record in cache.entries_with_name(name)
+            if isinstance(record, DNSText)
+        ]
+
+
+def _send_query(client: "Zeroconf", name: str, record_type: int) -> None:
+    """Ask for multicast responses.
+
+    A unicast response would reach only one of the local programs that share the mDNS port (RFC
+    6762, 15.1). The query has a random id, because zeroconf ignores a datagram that equals another
+    computer's from the last second. zeroconf sends the id only with `multicast=False`.
+    """
+    from zeroconf._dns import DNSQuestion
+    from zeroconf._protocol.outgoing import DNSOutgoing
+
+    query = DNSOutgoing(flags=0, multicast=False, id_=int.from_bytes(os.urandom(2)))
+    query.add_question(DNSQuestion(name, record_type, _CLASS_IN))
+    client.async_send(query)
+
+
 def _parse_service(info: "ServiceInfo") -> Iterator[DiscoveredTable]:
     """Yield the table described by an mDNS service record, or nothing if it is invalid."""
-    invite, name, member, started = (
-        (info.properties.get(key) or b"").decode(errors="replace")
-        for key in (b"invite", b"table", b"member", b"started")
+    *invite, name, member, started = (
+        (info.properties.get(key.encode()) or b"").decode(errors="replace")
+        for key in (*INVITE_KEYS, "table", "member", "started")
     )
-    return parse_advertisement(invite, name, member, started)
+    return parse_advertisement("".join(invite), name, member, started)
 
 
 def parse_advertisement(
     invite: str, name: str, member: str, started: str
 ) -> Iterator[DiscoveredTable]:
-    """Yield the table described by an advertisement's fields, or nothing if they are invalid."""
+    """Yield the table described by an advertisement's fields, or nothing if they are invalid.
+
+    The invite's addresses in this computer's subnets come first.
+    """
     if (version := rules_version_of(invite)) and version != RULES_VERSION:
         # Another version may allow names that this one must not show.
         name, member = ("?" if validate_name("name", text) else text for text in (name, member))
@@ -253,7 +340,27 @@ def parse_advertisement(
     with suppress(OperatorError):
         # Anyone nearby can advertise, and must not be able to make this node contact a server.
         if (parsed := parse_invite(invite).with_internet(None)).addresses:
+            addresses = tuple(sorted(parsed.addresses, key=lambda text: not is_neighbor(text)))
+            parsed = msgspec.structs.replace(parsed, addresses=addresses)
             yield DiscoveredTable(name, member, parsed, bool(started))
+
+
+def is_port_taken() -> bool:
+    """Return True if another program has bound the mDNS port and does not share it."""
+    is_ipv6 = any(address.ip.version == 6 for address in local_addresses()[:1])
+    family = socket.AF_INET6 if is_ipv6 else socket.AF_INET
+    try:
+        with socket.socket(family, socket.SOCK_DGRAM) as probe:
+            _bind_shared(probe)
+    except OSError as error:
+        return error.errno in {errno.EADDRINUSE, errno.EACCES}  # Windows reports the latter.
+    return False
+
+
+def _bind_shared(probe: socket.socket) -> None:
+    probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+    share_port(probe)
+    probe.bind(("", PORT))
 
 
 def multicast_works() -> bool:
@@ -267,12 +374,10 @@ def multicast_works() -> bool:
     query = os.urandom(2) + bytes(10)  # a DNS message with no questions
     family = socket.AF_INET if lan.ip.version == 4 else socket.AF_INET6
     with socket.socket(family, socket.SOCK_DGRAM) as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        share_port(probe)
         probe.settimeout(LOOPBACK_TIMEOUT_SECONDS)
         deadline = time.monotonic() + LOOPBACK_TIMEOUT_SECONDS
         with suppress(OSError):
-            probe.bind(("", PORT))
+            _bind_shared(probe)
             # Name the interface, because the default route may be missing or lead into a VPN.
             if family == socket.AF_INET:
                 membership = socket.inet_aton(GROUP) + lan.ip.packed

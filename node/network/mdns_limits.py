@@ -6,19 +6,24 @@ replaces its private listener class, and `pyproject.toml` limits its version.
 """
 
 import errno
+from collections.abc import Sequence
+from contextlib import suppress
 from functools import cached_property
 from struct import Struct
 
 from typing_extensions import override
-from zeroconf import IPVersion, Zeroconf, _engine, current_time_millis
+from zeroconf import Zeroconf, _engine, current_time_millis
 from zeroconf._listener import AsyncListener
 
 from transport.rate_limit import TokenBucket
 
 ENTRIES_MAX = 64
-"""Questions and records in one datagram. A query that is full of known tables has about 55."""
-CACHED_RECORDS_MAX = 192
-"""Responses are ignored while this many records are cached. An advertisement has five."""
+"""Questions and records in one datagram. Another program's query may list 55 known tables."""
+CACHED_RECORDS_MAX = 320
+"""Responses are ignored while this many records are cached. An advertisement has five.
+
+That is room for 64 computers, or for 51 and one datagram that is full of malformed records.
+"""
 BYTES_PER_SECOND, BURST_BYTES = 64 << 10, 256 << 10
 """What one socket passes on. With crafted names, a kilobyte takes zeroconf over a millisecond."""
 _SERVICE_LABEL = b"\x09_bitcraps"
@@ -53,9 +58,12 @@ class _LimitedListener(AsyncListener):
 _engine.AsyncListener = _LimitedListener  # type: ignore[attr-defined]
 
 
-def limited_zeroconf(*, is_ipv6: bool) -> Zeroconf:
-    """Start mDNS on all interfaces, with these limits. Raises `OSError` without a network."""
-    try:
-        return Zeroconf(ip_version=IPVersion.V6Only if is_ipv6 else IPVersion.V4Only)
-    except RuntimeError as error:  # Not even the loopback interface has an address.
-        raise OSError(errno.ENETDOWN, "no interface has an address") from error
+def limited_zeroconf(hosts: Sequence[str]) -> Zeroconf:
+    """Start mDNS with these limits, on the interfaces that have the IP addresses `hosts`.
+
+    Raises `OSError` without a network.
+    """
+    if hosts:
+        with suppress(RuntimeError):  # An address has just gone away.
+            return Zeroconf(interfaces=hosts)
+    raise OSError(errno.ENETDOWN, "no interface has an address")

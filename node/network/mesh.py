@@ -586,8 +586,8 @@ class Mesh:
         )
         return {peer.identity: peer.rank for peer in eligible}
 
-    async def dial_group_member(self, identity: bytes, address: Address) -> None:
-        """Dial a known member of the group at an unverified address, and run the link.
+    async def dial_group_member(self, identity: bytes, *addresses: Address) -> None:
+        """Dial a known member of the group at unverified addresses, and run the first link.
 
         If that member is at this node's table, the link is an ordinary mesh link, over which both
         nodes announce their addresses. Otherwise it is passed to the `GroupLinks` object.
@@ -595,8 +595,8 @@ class Mesh:
         peer = self.peers_by_identity.get(identity)
         if self.is_relay_only or (peer is not None and peer.is_direct):
             return
-        with self._surviving_link_errors(None if peer is None else peer.name, address):
-            link = await self._dial(identity, address, is_trusted=False)
+        with self._surviving_link_errors(None if peer is None else peer.name, addresses[0]):
+            link = await dial_first(addresses, partial(self._dial, identity, is_trusted=False))
             async with contextlib.aclosing(link):
                 await self._serve(link, dialed=True)
 

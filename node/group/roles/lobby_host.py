@@ -273,7 +273,8 @@ class LobbyHost:
                     local_links.advertise(listen, advertise)
                 nursery.start_soon(local_links.receive, listener)
             if is_advertised:
-                nursery.start_soon(mdns.advertise_table, listen, advertise)
+                warn = group.notices.warn_of_discovery
+                nursery.start_soon(mdns.advertise_table, listen, advertise, warn)
             task_status.started()
 
     def internet_offer(self) -> InternetSettings:

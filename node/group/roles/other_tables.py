@@ -5,6 +5,7 @@
 
 import math
 from contextlib import suppress
+from functools import partial
 from weakref import WeakKeyDictionary
 
 import trio
@@ -125,8 +126,8 @@ class OtherTables:
                     for invite in await mdns.browse_invites(runtime.table.descriptor.group):
                         is_linked = invite.host in {group.identity, *group.peers.heard()}
                         if group.knows(invite.host) and not is_linked:
-                            address = parse_address(invite.addresses[0])
-                            nursery.start_soon(runtime.mesh.dial_group_member, invite.host, address)
+                            dial = partial(runtime.mesh.dial_group_member, invite.host)
+                            nursery.start_soon(dial, *map(parse_address, invite.addresses))
             searched_at = trio.current_time()
 
     async def _wait_until_search_is_due(self, driver: Driver, searched_at: float) -> None:

@@ -88,6 +88,7 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
             or "" if Bluetooth is off.
         bluetooth_problem: On Home, why Bluetooth does not work although it is on, or "".
         nearby: The tables on the local network and in Bluetooth range, in the stage `home`.
+        nearby_problem: On Home, why the local network cannot be searched for tables, or "".
         groups: The player's groups, the last one played first, in the stage `home`.
     """
 
@@ -110,4 +111,5 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
     bluetooth_notice: Wording = ""
     bluetooth_problem: Wording = ""
     nearby: tuple[NearbyTable, ...] = ()
+    nearby_problem: Wording = ""
     groups: tuple[HomeGroup, ...] = ()

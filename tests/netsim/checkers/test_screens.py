@@ -59,7 +59,7 @@ PRIVATE = {
     "TableView": "pending offer offer_text removed_names addresses asks_for_hall",
     "AppState": """has_home has_quit log_file nickname practice is_table error progress
         internet_notice backs_up_phones warnings copy_warning bluetooth bluetooth_notice
-        bluetooth_problem nearby groups""",
+        bluetooth_problem nearby nearby_problem groups""",
     "LobbyState": """you is_host removed_names link address networks qr bluetooth requests
         addresses asks_for_hall notice internet_notice""",
 }

@@ -165,7 +165,9 @@ async def test_member_found_at_a_new_address_makes_an_offer_there(
             await group.start("Ben", old)
             await wait_for(carla, lambda view: any(view.connections))
         advertised = address_at(group.ports["Anna"])
-        group.nursery.start_soon(carla.runtime.mesh.dial_group_member, identity("Anna"), advertised)
+        unreachable = advertised._replace(port=9)  # Anna is on another network as well.
+        dial = carla.runtime.mesh.dial_group_member
+        group.nursery.start_soon(dial, identity("Anna"), unreachable, advertised)
         await wait_for(carla, lambda view: view.offer)
         with pytest.raises(OperatorError, match="that offer has changed"):
             await Control(group.nodes["Carla"]).call(NextGame(offer="one that nobody made"))

@@ -152,9 +152,11 @@ function nearbyTables(app, nickname) {
     ];
     return row(`nearby-${id}`, table, details, rowButton("home.join", table, join));
   });
+  const note = nodeText(app.nearby_problem) || (rows.length ? "" : t("home.noneNearby"));
   return [
     h("h3.hbox", h("i.dot"), t("home.nearby")),
-    rows.length ? h("ul.list", rows) : h("p.note", t("home.noneNearby")),
+    rows.length > 0 && h("ul.list", rows),
+    note && h("p.note", note),
     bluetoothSwitch(app),
     h("p.note", nodeText(app.bluetooth_notice)),
   ];
