@@ -53,8 +53,8 @@ def write_bundle(path: Path, recordings: Sequence[tuple[Iterable[bytes | Gap], b
             for name, content in build_ring_files(segments):
                 add_compressed(bundle, f"{number}/{RING_DIR}/{name}", content)
             if is_running:
-                note = "The node was running when this recording was copied.\n"
-                bundle.writestr(f"{number}/{RING_DIR}/{RUNNING_FILE}", note)
+                note = b"The node was running when this recording was copied.\n"
+                add_compressed(bundle, f"{number}/{RING_DIR}/{RUNNING_FILE}", note)
 
 
 def memory_allowance(bundles: Iterable[Path]) -> int:

@@ -11,13 +11,13 @@ A spare file reserves space for the reason why a recording has failed, such as a
 becomes the last file of the ring, and also takes the node's last log lines.
 """
 
+import heapq
 import logging
 import os
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from hashlib import sha256
-from itertools import chain
 from pathlib import Path
 from struct import Struct
 from typing import Annotated, NamedTuple
@@ -277,7 +277,8 @@ class RecordingRing:
             self._chain_hash = _last_chain_hash(files[-1]) if files else bytes(CHAIN_HASH_BYTES)
         # A link may lead to this ring, or to files that do not belong to the data directory.
         rings = (ring_files(ring) for ring in self._other_rings if not system.is_link(ring))
-        files = sorted(chain(*rings), key=lambda file: file.stat().st_mtime_ns) + files
+        # Each ring keeps the order of its files, even if the clock was set between two of them.
+        files = [*heapq.merge(*rings, key=lambda file: file.stat().st_mtime_ns), *files]
         total_bytes = sum(file.stat().st_size for file in files)
         for file in files:
             if total_bytes + FILE_BYTES_MAX <= self._bytes_max:

@@ -59,10 +59,12 @@ class _LimitedReader(io.BufferedReader):
 def add_compressed(archive: zipfile.ZipFile, name: str, content: bytes) -> None:
     """Add a file to an archive, compressed if the compression ratio is at most `EXPANSION_MAX`.
 
-    A file that would shrink more than that is stored uncompressed.
+    A file that would shrink more than that is stored uncompressed. Every file gets the same date,
+    because the format holds only the years 1980 to 2107, and the clock may be outside them.
     """
     is_within_limit = len(content) <= EXPANSION_MAX * len(zlib.compress(content))
-    archive.writestr(name, content, zipfile.ZIP_DEFLATED if is_within_limit else zipfile.ZIP_STORED)
+    method = zipfile.ZIP_DEFLATED if is_within_limit else zipfile.ZIP_STORED
+    archive.writestr(zipfile.ZipInfo(name), content, method)
 
 
 def extract(path: Path, directory: Path, target_of: Callable[[str], str | None]) -> None:

@@ -178,6 +178,14 @@ def test_bundle_of_a_highly_compressible_recording_can_be_opened(tmp_path: Path)
     assert find_sources([tmp_path / "flood.zip"])
 
 
+@pytest.mark.parametrize("year", [1970, 2108])
+def test_bundle_is_written_whatever_year_the_clock_shows(tmp_path: Path, year: int) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("time.time", lambda: (year - 1969.5) * 365.25 * 86_400)
+        write_bundle(tmp_path / "bundle.zip", [([b"segment"], True)])
+    assert find_sources([tmp_path / "bundle.zip"])
+
+
 def test_reader_gives_up_on_a_file_full_of_damaged_segments(tmp_path: Path) -> None:
     ((name, content),) = build_ring_files([b"segment"] * 1_000)
     (tmp_path / name).write_bytes(content.replace(b"segment", b"damaged"))

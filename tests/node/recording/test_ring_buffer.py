@@ -179,6 +179,19 @@ def test_oldest_recording_files_are_deleted_when_the_size_limit_is_reached(
     assert 350_000 < size <= 500_000
 
 
+def test_other_recording_loses_its_first_file_even_if_the_clock_was_set_back(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ring, "FILE_BYTES_MAX", 100_000)
+    write(tmp_path / "old", *(deadline_input(ms, 50_000) for ms in range(10)))
+    files = ring_files(tmp_path / "old" / RING_DIR)
+    os.utime(files[-1], (0, 0))
+    with closing(RecordingRing(tmp_path / "new", 400_000, [tmp_path / "old"])) as recording:
+        recording.append(to_values(deadline_input(0)))
+        recording.flush()
+    assert (files[0].exists(), files[-1].exists()) == (False, True)
+
+
 def test_disk_error_stops_the_recording_without_raising(tmp_path: Path) -> None:
     (tmp_path / RING_DIR).write_bytes(b"in the way")
     write(tmp_path, deadline_input(1))
