@@ -108,6 +108,8 @@ class Timing:
         """How far the local clock is ahead of the peers' median, for display. None until a quorum
         has responded.
         """
+        self.clocks_compared = 0
+        """The number of peers whose clocks `clock_lead_ms` is based on."""
         self.delta_ms = self._estimate()
         """The estimated one-way network delay Δ̂, in ms.
 
@@ -193,7 +195,8 @@ class Timing:
         self._offsets[peer] = wall_ms + round_trip_ms // 2 - now.wall_ms
         self._offset_ms, highest_ms = self._honest_range()
         self._spread_ms = highest_ms - self._offset_ms
-        self.clock_lead_ms = self._lead()
+        leads = self._leads()
+        self.clock_lead_ms, self.clocks_compared = self._median_lead(leads), len(leads)
         self.sample(peer, round_trip_ms)
         return True
 
@@ -306,17 +309,20 @@ class Timing:
         median = ordered[(len(ordered) - 1) // 2]
         return median, median
 
-    def _lead(self) -> int | None:
+    def _leads(self) -> list[int]:
+        """Return how far the local clock is ahead of each measured peer's, in ms, least first."""
+        return sorted(
+            -offset
+            for peer, offset in enumerate(self._offsets)
+            if peer != self._me and self._newest_answered[peer] >= 0
+        )
+
+    def _median_lead(self, leads: list[int]) -> int | None:
         """Return how far the local clock is ahead of the median of the peers' clocks, in ms.
 
         Return None until a quorum, counting this node, has reported its time. If the median falls
         between two peers, the one whose clock is closer to this node's is used.
         """
-        leads = sorted(
-            -offset
-            for peer, offset in enumerate(self._offsets)
-            if peer != self._me and self._newest_answered[peer] >= 0
-        )
         if len(leads) + 1 < self._q:
             return None
         return min(leads[(len(leads) - 1) // 2], leads[len(leads) // 2], key=abs)

@@ -26,7 +26,15 @@ class HealthMonitor:
         """
         coordinator = replica.coordinator
         sign_guard, lead_ms = coordinator.sign_guard, coordinator.timing.clock_lead_ms
-        inputs = (coordinator, sign_guard.disabled_reason, sign_guard.floor, lead_ms, halt_text)
+        peers = coordinator.timing.clocks_compared
+        inputs = (
+            coordinator,
+            sign_guard.disabled_reason,
+            sign_guard.floor,
+            lead_ms,
+            peers,
+            halt_text,
+        )
         if inputs == self._last_inputs:
             return
         self._last_inputs = inputs
@@ -36,6 +44,6 @@ class HealthMonitor:
         if no_vote != self.no_vote_text:
             self.no_vote_text = no_vote
             self._events.publish(VotingChanged(no_vote))
-        if lead_ms is not None and (problem := clock_text(lead_ms)) != self.clock_text:
+        if lead_ms is not None and (problem := clock_text(lead_ms, peers)) != self.clock_text:
             self.clock_text = problem
             self._events.publish(ClockChanged(problem))

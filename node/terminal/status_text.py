@@ -225,7 +225,7 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
     if after.no_vote_text != before.no_vote_text:
         messages.append(as_sentence(after.no_vote_text or "this node is voting again"))
     if after.clock_text != before.clock_text:
-        messages.append(as_sentence(after.clock_text or "this computer's clock is correct again"))
+        messages.append(as_sentence(after.clock_text or "the computers' clocks agree again"))
     is_same = after.quorum_shortfall == before.quorum_shortfall and after.offline == before.offline
     if not (messages or is_same):
         # After `continue`, a player who seems offline may only have moved to the next game first.

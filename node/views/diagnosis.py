@@ -94,11 +94,11 @@ def vote_text(muted: str, floor: int | None, validators: int) -> str:
     return f"{lost}, so it cannot vote until it has checked with {peers} whose data is intact"
 
 
-def clock_text(lead_ms: int) -> str:
+def clock_text(lead_ms: int, peers: int) -> str:
     """Return a warning if this computer's clock is a minute or more off its peers', else "".
 
-    `lead_ms` is how far the local clock is ahead of most peers; it is negative if the clock is
-    behind.
+    `lead_ms` is how far the local clock is ahead of most of the `peers` that were measured; it is
+    negative if the clock is behind. One peer cannot show which of the two clocks is wrong.
     """
     if abs(lead_ms) < CLOCK_SKEW_MS_MIN:
         return ""
@@ -106,6 +106,11 @@ def clock_text(lead_ms: int) -> str:
     units = ((24 * 60, "day"), (60, "hour"), (1, "minute"))
     size, unit = next((size, unit) for size, unit in units if minutes >= size)
     count = (minutes + size // 2) // size
+    if peers == 1:
+        return (
+            f"the clocks of this computer and the other one differ by {plural(count, unit)}; the "
+            "game is not affected, but check the date and time settings on both"
+        )
     side = "ahead of" if lead_ms > 0 else "behind"
     return (
         f"this computer's clock is {plural(count, unit)} {side} most "

@@ -126,6 +126,15 @@ async def test_table_plays_when_two_of_four_clocks_are_wrong_and_all_see_a_warni
 
 
 @pytest.mark.slow
+async def test_clock_warning_at_a_table_of_two_blames_neither_computer(tmp_path: Path) -> None:
+    async with running_members(tmp_path, 2, ahead_ms=[-14 * 86_400_000]) as (members, _):
+        await sit_and_bet(members)
+        views = [await wait_for_view(m, lambda view: view.clock_text != "") for m in members]
+        assert views[0].clock_text == views[1].clock_text
+        assert "differ by 14 days" in views[0].clock_text
+
+
+@pytest.mark.slow
 async def test_single_wrong_clock_causes_a_warning_only_on_that_node(tmp_path: Path) -> None:
     async with running_members(tmp_path, 4, ahead_ms=[-120_000]) as (members, _):
         await sit_and_bet(members)
