@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from typing import Literal, TypeAlias
 
 from consensus.protocol.validators import faults_tolerated
+from node.results.order import GameOrder
 from node.results.standings import Decision, HeldResult, Source, accepted, own_identity
 from node.results.summary import Match, Status
 
@@ -206,7 +207,8 @@ class Tally:
     """Which of a group's results count for one player.
 
     Attributes:
-        accepted: The result that the node accepts for each table, oldest first.
+        order: The order of the games.
+        accepted: The result that the node accepts for each table, in that order.
         games: The games, by id.
         counted: Those of `accepted` that the standings add up.
         void: The ids of the matches that give no win: the unfinished and the disputed ones.
@@ -214,13 +216,15 @@ class Tally:
 
     def __init__(self, results: Sequence[HeldResult], me: bytes, choices: Sequence[bytes]) -> None:
         """Judge `results` for the identity key `me`. `choices` is `Labels.choices`."""
-        self.accepted = accepted(results, me)
-        best = _by_game(self.accepted)
+        tables = accepted(results, me)
+        best = _by_game(tables)
         self.games = {
             game: Game(held, best[game], choices) for game, held in _by_game(results).items()
         }
-        counted = {held.id for game in self.games.values() for held in game.counted}
-        self.counted = [held for held in self.accepted if held.id in counted]
+        counted = [held for game in self.games.values() for held in game.counted]
+        self.order = GameOrder(results, counted)
+        self.accepted = sorted(tables, key=self.order.key)
+        self.counted = sorted(counted, key=self.order.key)
         self.void = {
             held.summary.game
             for held in self.counted

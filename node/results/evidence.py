@@ -152,7 +152,7 @@ def verify_result(result: Result, verify: Verify) -> ProvedState | str:
     """
     try:
         proved = read_evidence(result.evidence, verify)
-        if replace(result_of(proved), evidence=result.evidence) != result:
+        if replace(result_of(proved), evidence=result.evidence, follows=result.follows) != result:
             return "the summary does not follow from the evidence"
     except (DecodeError, MissingError, RefutedError) as error:
         return f"invalid evidence: {error}"

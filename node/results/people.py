@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import Record, Uint
 from node.replica.names import name_key
+from node.results.order import GameOrder
 from node.results.standings import HeldResult, Source, games_of, own_identity
 from node.results.summary import Summary
 
@@ -93,10 +94,13 @@ class People:
             for identity, name in click.devices
         }
 
+        first_tables = [tables[0] for tables in games]  # A continued game keeps its first place.
+        starts = GameOrder(first_tables, first_tables)
+
         def order(tables: Sequence[HeldResult]) -> tuple[int, bool, int]:
-            first = tables[0].summary  # Its time alone would make a resumed game the latest.
+            first = tables[0].summary
             clicks_before = sum(self._covers(click, first.game) for click in clicks)
-            return clicks_before, not first.time_ms, first.time_ms
+            return clicks_before, not first.time_ms, starts.place(first.game)
 
         self._owners: dict[str, bytes] = {}
         for summary in (held.summary for tables in sorted(games, key=order) for held in tables):

@@ -4,10 +4,12 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Literal, TypeAlias
 
 import msgspec
+from msgspec.structs import replace
 
 from node.errors import ErrorCode, OperatorError
 from node.replica.names import name_key
 from node.results.branches import WHOLE_GAME_VERSION, ResultState, Tally
+from node.results.order import interleave
 from node.results.people import KEY_CHARS, NO_LABELS, Labels, People
 from node.results.standings import (
     Decision,
@@ -175,11 +177,8 @@ def build_report(
     current_game = current and (current.summary.group, current.summary.game)
     # The current game ranks as the latest one, even if another has a later block.
     tables = sorted(
-        (entry for tally in tallies.values() for entry in tally.counted),
-        key=lambda entry: (
-            (entry.summary.group, entry.summary.game) == current_game,
-            entry.summary.time_ms,
-        ),
+        interleave((tally.counted for tally in tallies.values()), lambda e: e.summary.time_ms),
+        key=lambda entry: (entry.summary.group, entry.summary.game) == current_game,
     )
     latest = {entry.summary.group: entry for entry in tables}
     shown = _find_shown(held, tallies, result) if result else _latest_table(tables, latest, group)
@@ -280,7 +279,9 @@ def _with_current(stored: Sequence[HeldResult], result: Result) -> list[HeldResu
     current = result.summary
     same_table = [entry for entry in stored if entry.summary.chain_id == current.chain_id]
     others = [entry for entry in stored if entry.summary.chain_id != current.chain_id]
-    floor = next((entry.floor for entry in same_table if entry.source == Source.OWN), 0)
+    floor = 0
+    if own := next((entry for entry in same_table if entry.source == Source.OWN), None):
+        floor, result = own.floor, replace(result, follows=own.result.follows)
     me = own_identity(stored)
     live = HeldResult(summary_id(current), result, Source.OWN, Decision.NONE, me, floor)
     return [*others, *merge([*same_table, live])]
@@ -326,7 +327,7 @@ def _result_views(
     attended = {held.summary.chain_id for held in results if held.source == Source.OWN}
     counting, my_names = {held.id for held in counts}, own_names(results, me)
     views = {}
-    for held in sorted(results, key=lambda held: held.summary.time_ms):
+    for held in sorted(results, key=tally.order.key):
         summary, game = held.summary, tally.games[held.summary.game]
         if (state := tally.state_of(held)) is None:
             continue

@@ -19,6 +19,7 @@ from typing import Annotated, TypeAlias
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from consensus.crypto.signing import verify
 from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode
@@ -288,7 +289,9 @@ class ResultExchange:
             return proved
         load = partial(self._load_own_shares, chain_id)
         merged = merge_result(proved, stored, self._identity, load)
-        return merged if isinstance(merged, str) else (merged, Source.VERIFIED)
+        if isinstance(merged, str):
+            return merged
+        return replace(merged, follows=result.follows), Source.VERIFIED
 
 
 class ResultSession:

@@ -30,7 +30,7 @@ from node.results.evidence import (
 )
 from node.results.result_exchange import ResultExchange
 from node.results.result_store import ResultStore, Source
-from node.results.summary import EVIDENCE_BYTES_MAX, Result, Status, Summary, result_at
+from node.results.summary import EVIDENCE_BYTES_MAX, Follows, Result, Status, Summary, result_at
 from node.storage.store import Store
 from node.storage.table_file import Table
 from transport.wakeup import wait_for_tick
@@ -91,6 +91,7 @@ class ResultKeeper:
         load_own_shares: Callable[[], Recovered],
         *,
         newest_block: Callable[[], Committed | None] = lambda: None,
+        is_running: bool = False,
     ) -> None:
         """Prepare to save a table's result. Nothing is written until `write_now` or `run`.
 
@@ -102,8 +103,9 @@ class ResultKeeper:
             load_own_shares: Returns this node's decrypted dice shares and its records of each
                 epoch's last block. It may be called in any thread.
             newest_block: Returns `ProtocolRuntime.newest_block`, if the table is running.
+            is_running: The node is at this table now, so its new blocks follow the other games.
         """
-        self._newest_block = newest_block
+        self._newest_block, self._is_running = newest_block, is_running
         self._results, self._table, self._store = results, table, store
         self._replica, self._load_own_shares = replica, load_own_shares
         self._identity = replica().setup.identity.public_key
@@ -231,8 +233,17 @@ class ResultKeeper:
         return result, conflict
 
     def _save(self, result: Result, conflict: str, floor: int, version: object) -> None:
+        result = replace(result, follows=self._follows(result.summary))
         if conflict:
             log.error("a peer's result is not on this node's chain reason=%s", conflict)
             self._results.discard(self._table.chain_id)
         self._results.add(result, Source.OWN, floor=floor)
         self._written = version
+
+    def _follows(self, summary: Summary) -> Follows:
+        """Return the games that a new result follows. Only a new block changes them."""
+        own = self._results.own(summary.chain_id)
+        if self._is_running and (own is None or summary.height > own.summary.height):
+            order = self._results.tally(summary.group).order
+            return order.followed_by(summary.game, summary.height)
+        return own.result.follows if own else ()

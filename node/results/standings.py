@@ -106,11 +106,13 @@ def merge(results: Iterable[HeldResult]) -> list[HeldResult]:
 
     Two results with the same summary are first merged into one. If the later one in `results` is
     verified and has different evidence, its evidence is used. So is its sender, unless one of the
-    two is this node's own result.
+    two is this node's own result. A peer's `Result.follows` replaces only an unverified one.
     """
     by_id: dict[bytes, HeldResult] = {}
-    for held in results:
-        old = by_id.get(held.id, held)
+    for new in results:
+        old = by_id.get(new.id, new)
+        witness = old if old.is_verified and new.source != Source.OWN else new
+        held = replace(new, result=replace(new.result, follows=witness.result.follows))
         has_new_evidence = held.is_verified and held.result != old.result
         by_id[held.id] = replace(
             held if has_new_evidence else old,
@@ -193,7 +195,7 @@ def _could_follow(later: Summary, own: HeldResult, names: Collection[str]) -> bo
 def accepted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
     """Return the results of one group's tables that may count in the standings of the player `me`.
 
-    There is one per table, oldest first. A result is accepted if this node computed it from its own
+    There is one per table. A result is accepted if this node computed it from its own
     chain, or if the player confirmed it.
 
     Any other result is accepted only if all of these hold:
@@ -232,8 +234,7 @@ def accepted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
                 if known_founders[founded.id] == KNOWN_FOUNDERS_MIN:
                     counts.append(founded)
     ranked = sorted([*counts, *later], key=lambda held: held.rank)
-    best = {held.summary.chain_id: held for held in ranked}
-    return sorted(best.values(), key=lambda held: (held.summary.time_ms, held.id))
+    return list({held.summary.chain_id: held for held in ranked}.values())
 
 
 def games_of(results: Iterable[HeldResult]) -> list[list[HeldResult]]:

@@ -16,6 +16,7 @@ from node.proofs.replay import MissingError, RefutedError
 from node.recording.ring_buffer import RING_DIR
 from node.replica.genesis import RULES_VERSION
 from node.results.evidence import read_evidence
+from node.results.order import interleave
 from node.results.result_store import ResultStore, Source
 from node.results.summary import Status, Summary
 from node.runtime.saved_statistics import read_history
@@ -132,7 +133,7 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
                 table=table, error=error, summary=summary, is_left=results.has_left(chain_id),
             )
         )  # fmt: skip
-    games.sort(key=lambda game: (game.time_ms, game.chain_id))
+    games = _in_order(games, results)
 
     def precedence(game: StoredGame) -> tuple[bool, ...]:
         has_signed_move = is_present(data_dir.table_dir(game.chain_id).superseded)
@@ -146,6 +147,19 @@ def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
         else game
         for game in games
     ]
+
+
+def _in_order(games: Iterable[StoredGame], results: ResultStore) -> list[StoredGame]:
+    """Sort each group's tables by its `GameOrder`. A table without a block has only its time."""
+    tables = {game.chain_id: game for game in sorted(games, key=lambda g: (g.time_ms, g.chain_id))}
+    groups = dict.fromkeys(game.summary.group for game in tables.values() if game.summary)
+    timed = {key: game for key, game in tables.items() if game.summary and game.summary.time_ms}
+    ordered = []
+    for group in groups:
+        chain_ids = (held.summary.chain_id for held in results.tally(group).accepted)
+        ordered.append([timed[chain_id] for chain_id in chain_ids if chain_id in timed])
+    others = [game for key, game in tables.items() if key not in timed]
+    return interleave((others, *ordered), lambda game: game.time_ms)
 
 
 def current_game(data_dir: DataDir) -> StoredGame | None:
@@ -164,12 +178,10 @@ def current_game(data_dir: DataDir) -> StoredGame | None:
 def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
     """Return the node's current game if it is in `games`, else the most recent one, or None.
 
-    Games whose group is unknown are ignored.
+    `games` are in the order of `list_games`. Those whose group is unknown are ignored.
     """
-    known = (game for game in games if game.group)
-    return max(
-        known, key=lambda game: (game.is_current, not game.is_left, game.time_ms), default=None
-    )
+    known = [game for game in games if game.group]
+    return max(reversed(known), key=lambda game: (game.is_current, not game.is_left), default=None)
 
 
 def hides_address(
@@ -294,7 +306,7 @@ def _is_empty(data_dir: DataDir, tables: Sequence[StoredGame], results: ResultSt
     if (
         {summary.chain_id for summary in summaries} != {table.chain_id for table in tables}
         or not all(table.table and table.summary for table in tables)
-        or not max(tables, key=lambda table: (not table.is_left, table.time_ms)).has_ended
+        or not max(reversed(tables), key=lambda table: not table.is_left).has_ended
         or any(table.has_unsettled_roll or table.unfinished_table for table in tables)
         or any(player.net for summary in summaries for player in summary.players)
     ):

@@ -5,7 +5,7 @@ For that reason its limits may grow, but never shrink.
 """
 
 import enum
-from typing import Annotated
+from typing import Annotated, TypeAlias
 
 import msgspec
 
@@ -26,7 +26,12 @@ NO_COLOR = 2_047
 Such a member is a computer that only hosts players on phones, for example a shared screen, or
 somebody who only watched a game. A spectator must not beat those who played and lost.
 """
+FOLLOWS_MAX = 8
+"""The most games that a result names as earlier. One would do if no node ever lacked a game."""
 
+Follows: TypeAlias = Annotated[
+    tuple[tuple[Bytes32, Uint], ...], msgspec.Meta(max_length=FOLLOWS_MAX)
+]
 _Name = Annotated[str, msgspec.Meta(min_length=1, max_length=96)]
 _Flag = Annotated[int, msgspec.Meta(ge=0, le=1)]
 _Chips = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
@@ -155,12 +160,15 @@ class Result(Record, frozen=True):
     Attributes:
         match: Tells a podium from an early end, which the summary's frozen format cannot.
         origins: The chain id and height of each of `Descriptor.origins`.
+        follows: The id and height of the group's latest other games, as a node at the table knew
+            them at this block. The evidence does not prove them. See `GameOrder`.
     """
 
     summary: Summary
     evidence: Annotated[bytes, msgspec.Meta(max_length=EVIDENCE_BYTES_MAX)]
     match: Match = Match.NONE
     origins: Annotated[tuple[tuple[Bytes32, Uint], ...], msgspec.Meta(max_length=ORIGINS_MAX)] = ()
+    follows: Follows = ()
 
 
 def summary_id(summary: Summary) -> Digest:
