@@ -7,12 +7,13 @@
 `netsim.api` defines the names that this package exports.
 """
 
-from importlib import import_module
-from typing import TYPE_CHECKING
+TYPE_CHECKING = False  # Ctrl-C during an import of `typing` here would print a traceback.
 
 if TYPE_CHECKING:
     from netsim.api import *  # noqa: F403  (its `__all__` is the list)
 else:
     # Loaded on first use, so that helper processes can import one module without the simulator.
     def __getattr__(name: str) -> object:
+        from importlib import import_module
+
         return getattr(import_module("netsim.api"), name)

@@ -1,11 +1,6 @@
-"""Entry point of the `bitcraps` command."""
+"""Entry point of the `bitcraps` command. It imports only inside `main`, which handles Ctrl-C."""
 
-import gc
-import logging
 import sys
-
-from node.system import use_utf8_streams
-from node.text_input import detect_stdin_encoding
 
 GC_THRESHOLDS = 20_000, 3, 3
 """An update to 1,000 phones briefly holds thousands of objects. With Python's default thresholds,
@@ -25,6 +20,26 @@ def main() -> None:
     if not __debug__:
         sys.stderr.write("bitcraps: `python -O` strips the checks that keep money safe\n")
         sys.exit(2)
+    try:
+        from node.startup import exiting_on_interrupt
+
+        with exiting_on_interrupt():
+            _load()
+        from node.cli.main import run_command
+
+        sys.exit(run_command(sys.argv[1:]))
+    except KeyboardInterrupt:
+        sys.exit(130)  # `EXIT_INTERRUPTED` may not have been imported yet.
+
+
+def _load() -> None:
+    """Set up the interpreter, and import the command that the arguments name."""
+    import gc
+    import logging
+
+    from node.system import use_utf8_streams
+    from node.text_input import detect_stdin_encoding
+
     use_utf8_streams()
     detect_stdin_encoding()
     # Discard log records until a node opens its log file, so they do not reach the user's terminal.
@@ -32,14 +47,13 @@ def main() -> None:
     # Imports create many objects and little garbage, so collections during them only cost time
     # (`bench.startup`). Freezing keeps those objects out of all later collections too.
     gc.disable()
-    from node.cli.main import commands, run_command
+    from node.cli.main import commands
 
     commands.commands.get(sys.argv[1] if sys.argv[1:] else "app")  # Imports the command's module.
     gc.freeze()
     gc.set_threshold(*GC_THRESHOLDS)
     gc.enable()
     sys.setswitchinterval(SWITCH_SECONDS)
-    sys.exit(run_command(sys.argv[1:]))
 
 
 if __name__ == "__main__":

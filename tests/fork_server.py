@@ -155,7 +155,7 @@ if sys.platform == "linux":  # Windows cannot fork, and the libraries of macOS d
     def _serve(channel: socket.socket) -> None:
         """Fork for each request, and reply with the process id once the fork has no parent."""
         gc.disable()
-        import_module("netsim.api")
+        import_module("netsim.cli")
         dict(import_module("node.cli.main").commands.commands)  # Imports every command.
         gc.freeze()
         gc.enable()

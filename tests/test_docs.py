@@ -11,7 +11,7 @@ import click
 import pytest
 
 from consensus.protocol.validators import faults_tolerated, quorum
-from netsim.__main__ import cli as netsim_commands
+from netsim.cli import cli as netsim_commands
 from node.cli.main import commands
 from node.game.operations import Operation
 from node.game.receipts import ReceiptCode

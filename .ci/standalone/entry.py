@@ -1,17 +1,20 @@
 """Entry point of the standalone file: `bitcraps`, and what only a frozen program needs."""
 
-import multiprocessing
-import os
-import subprocess
-import sys
-import webbrowser
-from pathlib import Path
+from node.startup import exiting_on_interrupt
 
-import click
+with exiting_on_interrupt():
+    import multiprocessing
+    import os
+    import subprocess
+    import sys
+    import webbrowser
+    from pathlib import Path
 
-from node.__main__ import main
-from node.cli.main import commands
-from node.system import IS_WINDOWS, is_terminal
+    import click
+
+    from node.__main__ import main
+    from node.cli.main import commands
+    from node.system import IS_WINDOWS, is_terminal
 
 PYTHON_ARGUMENTS = ["-P", "-m", "node"]
 """The app starts its bots with these arguments for Python, whose place this file takes."""

@@ -19,11 +19,10 @@ from typing_extensions import override
 
 from node import __version__
 from node.cli.broken_pipe import BrokenPipeGroup
+from node.startup import EXIT_INTERRUPTED
 
 log = logging.getLogger(__name__)
 
-EXIT_INTERRUPTED = 130
-"""Exit code that shells report for a program stopped by Ctrl-C: 128 + SIGINT."""
 EXIT_USAGE = 64
 """Usage error (EX_USAGE in sysexits.h) of commands whose exit code 2 means "inconclusive"."""
 _CHECKING_COMMANDS = frozenset({"log", "prove", "verify"})

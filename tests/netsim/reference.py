@@ -16,9 +16,9 @@ import click
 import msgspec
 from msgspec import inspect as types
 
-from netsim.__main__ import cli
 from netsim.byzantine.strategies import STRATEGIES
 from netsim.checkers.rules import RULES
+from netsim.cli import cli
 from netsim.cluster.players import BEHAVIORS
 from netsim.model.distributions import ClockJump, Duration, DurationDistribution, Offset, Window
 from netsim.model.topology import CITIES

@@ -8,7 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from netsim.__main__ import cli, main
+from netsim.__main__ import main
+from netsim.cli import cli
 from tests.netsim.command import run_netsim
 from tests.netsim.scenarios import QUICK_SCENARIO
 
@@ -123,7 +124,8 @@ def test_invalid_arguments_and_scenarios_exit_with_code_64(
 
 def test_internal_netsim_error_exits_with_code_2_and_is_not_a_violation() -> None:
     script = """
-from netsim.__main__ import cli, main
+from netsim.__main__ import main
+from netsim.cli import cli
 @cli.command("fail")
 def fail():
     raise KeyError("seven")

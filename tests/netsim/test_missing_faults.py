@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from netsim.__main__ import cli
+from netsim.cli import cli
 from netsim.runner import shrink
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s

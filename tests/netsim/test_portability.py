@@ -6,7 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from netsim.__main__ import EXIT_USAGE, main
+from netsim.__main__ import main
+from netsim.cli import EXIT_USAGE
 from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, save_run
 from netsim.runner.simulate import simulate
 from netsim.scenario.parse import parse_scenario

@@ -6,7 +6,7 @@ import msgspec
 import pytest
 from click.testing import CliRunner
 
-from netsim.__main__ import EXIT_USAGE, cli
+from netsim.cli import EXIT_USAGE, cli
 from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from tests.netsim.reference import generate_reference, key_table
 

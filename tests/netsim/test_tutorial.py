@@ -7,8 +7,8 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from netsim.__main__ import EXIT_CODES, cli
 from netsim.checkers.rules import RULES
+from netsim.cli import EXIT_CODES, cli
 from netsim.scenario.schema import Crash
 from netsim.scenario.sources import load_scenario
 from tests.docs.markdown import find_commands

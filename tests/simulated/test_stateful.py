@@ -22,7 +22,7 @@ from hypothesis.stateful import (
 from msgspec.structs import replace
 from typing_extensions import override
 
-from netsim.__main__ import cli
+from netsim.cli import cli
 from netsim.model.determinism import determinism_guard
 from netsim.model.distributions import ClockJump, Duration, DurationDistribution, Window
 from netsim.runner.shrink import shrink

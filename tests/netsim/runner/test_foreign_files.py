@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from netsim.__main__ import EXIT_USAGE, cli
+from netsim.cli import EXIT_USAGE, cli
 from netsim.runner.artifacts import EVENTS_FILE, RESULT_FILE, SCENARIO_FILE, TRAFFIC_FILE, save_run
 from netsim.runner.report import ReportError, write_report
 from netsim.runner.simulate import simulate

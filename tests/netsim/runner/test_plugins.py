@@ -12,7 +12,8 @@ from typing import TypeAlias
 import pytest
 
 from netsim import Outcome, PluginError, ScenarioError, parse_scenario, simulate
-from netsim.__main__ import EXIT_USAGE, main
+from netsim.__main__ import main
+from netsim.cli import EXIT_USAGE
 from netsim.runner.simulate import simulate as simulate_with_options
 from netsim.runner.sweep import run_seed
 

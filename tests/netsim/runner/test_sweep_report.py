@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from click.testing import CliRunner
 
-from netsim.__main__ import EXIT_USAGE, cli
 from netsim.checkers.house_edge import table_sums
 from netsim.checkers.rules import RULES
+from netsim.cli import EXIT_USAGE, cli
 from netsim.runner import artifacts
 from netsim.runner.report import ReportError, report_on
 from netsim.runner.sweep import LISTED_MAX, Sweep, save_sweep, worker_failure_result

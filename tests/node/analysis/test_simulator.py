@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from netsim.__main__ import cli
+from netsim.cli import cli
 from netsim.model.host import WALL_MS_START
 from node.recording.log_setup import LOG_FILE, parse_line
 from tests.netsim.command import run_netsim

@@ -1,0 +1,570 @@
+"""The `netsim` command line. The exit code reports the verdict.
+
+Exit codes: 0 if all checks passed, 1 for a violation, 2 if the result is inconclusive, 64 for a
+usage error, 130 after Ctrl-C, 143 after SIGTERM or SIGHUP, and 141 if the output pipe was closed.
+"""
+
+import errno
+import json
+import os
+import re
+import sqlite3
+import sys
+import traceback
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import contextmanager
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
+from time import time_ns
+from typing import Any
+
+import click
+import msgspec
+from msgspec.structs import replace
+from typing_extensions import override
+
+from netsim.api import load_scenario
+from netsim.model.distributions import parse_duration
+from netsim.model.interrupts import Interrupts
+from netsim.runner.artifacts import TABLE_TRACE_MAX, query_sweep, save_run, trace_limit_of
+from netsim.runner.dask_sweep import dask_engine
+from netsim.runner.plugins import attach_plugins
+from netsim.runner.record import record_table
+from netsim.runner.simulate import RunInterrupt, check_platform, simulate
+from netsim.runner.sweep import (
+    Sweep,
+    local_engine,
+    parse_seeds,
+    run_sweep,
+    save_failed_runs,
+    save_sweep,
+)
+from netsim.runner.sweep_report import Summary, format_sweep
+from netsim.scenario.counters import never_reached, unused_classes
+from netsim.scenario.plugin_file import read_plugin
+from netsim.scenario.replay_token import Token, parse_token
+from netsim.scenario.schema import SEED_MAX, Scenario
+from netsim.scenario.sources import list_builtin_scenarios, read_builtin_scenario
+from netsim.scenario.toml_format import format_scenario
+from netsim.tiers.outcome import Outcome, Run
+from node.cli.broken_pipe import BrokenPipeGroup
+from node.cli.progress import ProgressLine
+from node.errors import OperatorError, install_hint
+from node.startup import EXIT_INTERRUPTED
+from node.storage.files import write_file
+from node.system import count_cores, create_private, remove, use_utf8_streams
+from node.views.wording import plural
+
+EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
+EXIT_USAGE = 64
+SEED_BITS = 48
+PRINTED_FAILURES_MAX = 20
+"""Limit on printed failures per run. The saved results contain all of them."""
+
+
+_JOBS = click.IntRange(1, 1024)
+_JOBS_HELP = "Worker processes for a scenario with several tables (default: one per core)."
+_plugin_option = click.option(
+    "--plugin", "plugins", multiple=True, metavar="FILE", type=click.Path(path_type=Path),
+    help="Python file with your own strategies, invariants or player behaviors (repeatable).",
+)  # fmt: skip
+_saved_seed_option = click.option(
+    "--seed", type=click.IntRange(0, SEED_MAX),
+    help="Use this seed of a saved sweep, whose directory then takes the place of TOKEN.",
+)  # fmt: skip
+
+
+class _UsageError(click.ClickException):
+    exit_code = EXIT_USAGE
+
+
+@contextmanager
+def _usage_errors(*types: type[Exception]) -> Iterator[None]:
+    """Turn any exception of `types` that the `with` body raises into a usage error."""
+    try:
+        yield
+    except types as error:
+        raise _UsageError(str(error)) from None
+
+
+class _Commands(BrokenPipeGroup):
+    """The click command group, which reports an `OperatorError` or an interruption in one line."""
+
+    @override
+    def invoke(self, ctx: click.Context) -> object:
+        interrupts = ctx.ensure_object(Interrupts)
+        with _usage_errors(OperatorError), interrupts.installed():
+            with interrupts.catching():
+                return super().invoke(ctx)
+            click.echo(str(interrupts.caught) or "interrupted", err=True)
+            return interrupts.exit_code
+
+
+def _interrupts() -> Interrupts:
+    return click.get_current_context().ensure_object(Interrupts)
+
+
+def _simulate(scenario: Scenario, seed: int, **options: Any) -> tuple[Outcome, Run]:  # noqa: ANN401
+    """Call `simulate` with a progress line. After an interruption, return the results so far."""
+    with _progress_line(scenario) as progress, _interrupts().catching():
+        return simulate(scenario, seed, progress=progress, **options)
+    if isinstance(caught := _interrupts().caught, RunInterrupt):
+        return caught.outcome, caught.run
+    raise KeyboardInterrupt(f"{scenario.name} seed {seed}: interrupted")
+
+
+def _load_token(text: str, seed: int | None, plugins: Sequence[Path]) -> Token:
+    """Parse a token. `text` may also be the directory of a run, or with `seed` of a sweep."""
+    if seed is not None:
+        match query_sweep(Path(text), "SELECT token FROM seed WHERE seed = ? LIMIT 1", seed):
+            case [(str(found),)] if found:
+                text = found
+            case _:
+                raise _UsageError(f"{text} has no finished run of seed {seed}; use `netsim run`")
+    elif os.path.isdir(text):  # noqa: PTH112  (never raises, even for a long token)
+        from netsim.runner.report import token_of_run
+
+        text = token_of_run(Path(text))
+    files = [read_plugin(path) for path in plugins]
+    token = parse_token(text)
+    token.check_plugins(files)
+    return replace(token, scenario=attach_plugins(token.scenario, files))
+
+
+@click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
+def cli() -> None:
+    """Simulate BitCraps tables under injected faults, and check safety and liveness."""
+
+
+@cli.command("list")
+@click.option("--json", "as_json", is_flag=True, help="Print the list as JSON.")
+def list_scenarios(as_json: bool) -> None:
+    """List the built-in scenarios."""
+    scenarios = [(name, load_scenario(name)) for name in list_builtin_scenarios()]
+    if as_json:
+        rows = [
+            {
+                "name": name,
+                "description": scenario.description,
+                "tier": scenario.tier,
+                "nodes": scenario.nodes.count,
+            }
+            for name, scenario in scenarios
+        ]
+        click.echo(json.dumps(rows))
+        return
+    for name, scenario in scenarios:
+        click.echo(f"{name:24} {scenario.description}")
+
+
+@cli.command()
+@click.argument("name")
+def show(name: str) -> None:
+    """Print the built-in scenario NAME, as a starting point for your own.
+
+    To edit and run it, save it first: netsim show party > mine.toml
+    """
+    click.echo(read_builtin_scenario(name), nl=False)
+
+
+@cli.command()
+@click.argument("scenario")
+@click.option("--seed", type=click.IntRange(0, SEED_MAX),
+              help="Seed (default: the scenario's seed, or a random one).")  # fmt: skip
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@click.option("--runs", type=click.Path(path_type=Path), default=Path("runs"), show_default=True,
+              help="Directory in which to save the results and the trace.")  # fmt: skip
+@click.option("--no-save", is_flag=True, help="Do not save the results or the trace.")
+@click.option("--jobs", type=_JOBS, default=count_cores, help=_JOBS_HELP)
+@_plugin_option
+def run(  # noqa: PLR0917  (one parameter per option)
+    scenario: str,
+    seed: int | None,
+    as_json: bool,
+    runs: Path,
+    no_save: bool,
+    jobs: int,
+    plugins: Sequence[Path],
+) -> None:
+    """Run SCENARIO, a built-in name or a TOML file, with one seed."""
+    parsed = load_scenario(scenario, plugins)
+    if not no_save:
+        _prepare_directory(runs, "--runs")
+    if seed is None:
+        seed = parsed.seed
+    if seed is None:
+        seed = time_ns() % 2**SEED_BITS
+    # Process-tier runs are not reproducible, so each one gets a unique directory.
+    needs_own_directory = parsed.tier == "process" and not no_save
+    directory = (
+        runs / f"{parsed.name}-{seed}-{time_ns() // 1_000_000}" if needs_own_directory else None
+    )
+    trace_limit = 0 if no_save else trace_limit_of(parsed)
+    outcome, finished = _simulate(
+        parsed, seed, trace_limit=trace_limit, directory=directory, jobs=jobs
+    )
+    saved_to = "" if no_save else _try_save(partial(save_run, runs, outcome, finished))
+    _print_outcome(outcome, as_json=as_json, extra={"run": saved_to})
+    _interrupts().exit_if_caught()
+    sys.exit(EXIT_CODES[outcome.verdict])
+
+
+def _prepare_directory(path: Path, option: str) -> None:
+    """Create the output directory and check that it is writable, before the run starts."""
+    # Not `TemporaryFile`, which on Windows retries for hours if it is denied access.
+    probe = path / f"probe-{os.getpid()}-{time_ns()}"
+    try:
+        if any(parent.is_file() for parent in probe.parents):  # Windows reports "not found".
+            raise NotADirectoryError(errno.ENOTDIR, "Not a directory")
+        path.mkdir(parents=True, exist_ok=True)
+        create_private(probe).close()
+        remove(probe)
+    except OSError as error:
+        message = f"{error.strerror}: {path}; choose another directory with {option}"
+        raise _UsageError(message) from None
+
+
+def _try_save(save: Callable[[], Path | None]) -> str:
+    """Call `save` and return its directory. On failure, print a warning and return ""."""
+    try:
+        return str(save())
+    except (OSError, OperatorError, sqlite3.Error) as error:
+        click.echo(f"Could not save all results: {error}", err=True)
+        return ""
+
+
+def _parse_time_ms(text: str) -> int:
+    """Parse a virtual time such as "800ms" into milliseconds. A bare number means seconds."""
+    time_us = parse_duration(f"{text}s" if re.fullmatch(r"\d+(\.\d+)?", text) else text)
+    if time_us < 0:
+        raise ValueError(f"{text!r} is before the start")
+    return time_us // 1_000
+
+
+@cli.command()
+@click.argument("token")
+@_saved_seed_option
+@click.option("--until", help="Stop at this time, such as 12s or 800ms; a bare number is seconds.")
+@click.option("--node", type=click.IntRange(0), help="Print the trace events of this node.")
+@click.option("--table", type=int, default=0, help="Table for --node and --record (default: 0).")
+@click.option("--record", type=click.Path(path_type=Path), metavar="DIR",
+              help="Save each node's recording and any log, for `bitcraps log DIR`.")  # fmt: skip
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@click.option("--jobs", type=_JOBS, default=count_cores, help=_JOBS_HELP)
+@_plugin_option
+def replay(  # noqa: PLR0917  (one parameter per option)
+    token: str,
+    seed: int | None,
+    until: str | None,
+    node: int | None,
+    table: int,
+    record: Path | None,
+    as_json: bool,
+    jobs: int,
+    plugins: Sequence[Path],
+) -> None:
+    """Repeat the run that TOKEN describes, and verify that its digest matches.
+
+    In place of TOKEN, you can give the directory that `netsim run` has saved.
+    """
+    parsed = _load_token(token, seed, plugins)
+    with _usage_errors(ValueError):
+        until_ms = None if until is None else _parse_time_ms(until)
+    if not 0 <= table < parsed.scenario.table_count:
+        raise _UsageError(
+            f"there is no table {table}; the last is {parsed.scenario.table_count - 1}"
+        )
+    hosts = parsed.scenario.table_size + parsed.scenario.nodes.newcomers
+    if node is not None and node >= hosts:
+        raise _UsageError(f"there is no node {node}; the last is {hosts - 1}")
+    if record is not None:
+        if parsed.scenario.tier == "process":
+            raise _UsageError(
+                "--record does not apply to tier process; `netsim run` saves its nodes' recordings"
+            )
+        _prepare_directory(record, "--record")
+        # The nodes would resume from the stores in it, and delete its old recordings.
+        if any(record.iterdir()):
+            raise _UsageError(f"{record} is not empty; --record needs a new or empty directory")
+        if parsed.scenario.tier == "core":
+            record_table(parsed.scenario, parsed.seed, table, record, until_ms)
+    trace_limit = TABLE_TRACE_MAX if node is not None else 0
+    outcome, finished = _simulate(
+        parsed.scenario,
+        parsed.seed,
+        trace_limit=trace_limit,
+        traced_table=table,
+        until_ms=until_ms,
+        directory=record if parsed.scenario.tier == "node" else None,
+        jobs=jobs,
+    )
+    is_reproduced = until_ms is not None or outcome.digest == parsed.digest
+    if node is not None and not as_json:
+        _print_node(finished, table, node)
+    _print_outcome(outcome, as_json=as_json, extra={"same": is_reproduced})
+    _interrupts().exit_if_caught()
+    # An added invariant that fails ends the run early. Its verdict matters more than the digest.
+    has_added_plugins = len(parsed.scenario.plugins) > len(parsed.plugins)
+    if not is_reproduced and not (has_added_plugins and outcome.violations):
+        click.echo(
+            f"the replay diverged: expected digest {parsed.digest}, got {outcome.digest}; the "
+            f"token was created at commit {parsed.commit} with Python {parsed.python}",
+            err=True,
+        )
+        sys.exit(EXIT_CODES["unknown"])
+    if until_ms is None and is_reproduced and not as_json:
+        click.echo("  the digest matches the original run")
+    sys.exit(EXIT_CODES[outcome.verdict])
+
+
+@cli.command()
+@click.argument("scenario")
+@click.option("--seeds", default="0..99", show_default=True, help="A seed or a range like 0..9999.")
+@click.option("--jobs", type=_JOBS, help="Local worker processes (default: one per core).")
+@click.option("--seconds", type=float, help="Start no new seed after this many seconds.")
+@click.option("--engine", type=click.Choice(["local", "dask"]), default="local", show_default=True,
+              help="Run the seeds on this machine or on a Dask cluster.")  # fmt: skip
+@click.option("--scheduler", help="Address of the Dask scheduler, as tcp://HOST:PORT.")
+@click.option("--runs", type=click.Path(path_type=Path), default=Path("runs"), show_default=True,
+              help="Directory in which to save the results.")  # fmt: skip
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@_plugin_option
+def sweep(  # noqa: PLR0917  (one parameter per option)
+    scenario: str,
+    seeds: str,
+    jobs: int | None,
+    seconds: float | None,
+    engine: str,
+    scheduler: str | None,
+    runs: Path,
+    as_json: bool,
+    plugins: Sequence[Path],
+) -> None:
+    """Run SCENARIO with many seeds.
+
+    One seed in twenty is repeated in a second process to check that runs are deterministic.
+    """
+    parsed = load_scenario(scenario, plugins)
+    with _usage_errors(ValueError):
+        seed_range = parse_seeds(seeds)
+    if engine == "dask" and not re.fullmatch(r"(\w+://)?\S+:\d+", scheduler or ""):
+        raise _UsageError("the dask engine needs --scheduler tcp://HOST:PORT")
+    if engine == "dask" and find_spec("distributed") is None:
+        raise _UsageError(f"Dask is not installed: {install_hint('dask')}")
+    if engine == "dask" and jobs is not None:
+        raise _UsageError("--jobs needs --engine local; on a cluster, use dask worker --nthreads")
+    if engine == "local" and scheduler is not None:
+        raise _UsageError("--scheduler needs --engine dask")
+    if engine == "local":
+        check_platform(parsed)
+    _prepare_directory(runs, "--runs")
+    results = Sweep(parsed, len(seed_range))
+    progress = _SweepProgress(results)
+    threads = (
+        dask_engine(scheduler, progress.warn) if scheduler else local_engine(jobs or count_cores())
+    )
+    # After an interruption, print and save the partial results. The verdict cannot be `ok` then.
+    try:
+        with _interrupts().catching(), threads as opened:
+            run_sweep(results, seed_range, opened, seconds, progress.update)
+    except (OperatorError, OSError) as error:
+        if not results.results:
+            raise
+        progress.warn(f"Error: {error}")
+    progress.clear()
+    saved_to = _try_save(partial(save_sweep, runs, results, seed_range))
+    summary = {**results.to_dict(), "run": saved_to}
+    text = format_sweep(msgspec.convert(summary, Summary), Path(saved_to) if saved_to else None)
+    click.echo(json.dumps(summary) if as_json else text)
+    if saved_to:
+        with _interrupts().catching():
+            _try_save(partial(save_failed_runs, Path(saved_to), results))
+        if not as_json:
+            click.echo(f"saved in {saved_to}")
+    sys.exit(EXIT_CODES[results.verdict])
+
+
+@cli.command()
+@click.argument("path", type=click.Path(path_type=Path))
+def report(path: Path) -> None:
+    """Write the HTML report of a saved run or sweep.
+
+    PATH is a directory that `netsim run` or `netsim sweep` saved.
+    """
+    from netsim.runner.report import report_on
+
+    click.echo(report_on(path))
+
+
+@cli.command("shrink")
+@click.argument("token")
+@_saved_seed_option
+@click.option("--runs-max", type=click.IntRange(1, 100_000), default=400, show_default=True,
+              help="Limit on the number of trial runs.")  # fmt: skip
+@click.option("--out", type=click.Path(path_type=Path), default=Path(), show_default=".",
+              help="Directory for the reduced scenario file.")  # fmt: skip
+@click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
+@_plugin_option
+def shrink_run(  # noqa: PLR0917  (one parameter per option)
+    token: str, seed: int | None, runs_max: int, out: Path, as_json: bool, plugins: Sequence[Path]
+) -> None:
+    """Reduce the failing run of TOKEN to a smaller one that violates the same rule.
+
+    In place of TOKEN, you can give the directory that `netsim run` has saved.
+    """
+    from netsim.runner.shrink import shrink
+
+    parsed = _load_token(token, seed, plugins)
+    _prepare_directory(out, "--out")
+
+    def print_progress(text: str) -> None:
+        if not as_json:
+            click.echo(f"  {text}", err=True)
+
+    shrunk = shrink(
+        parsed.scenario,
+        parsed.seed,
+        runs_max=runs_max,
+        on_progress=print_progress,
+        searching=_interrupts().catching,
+    )
+    if (caught := _interrupts().caught) is not None:
+        click.echo(f"{str(caught) or 'interrupted'}; saving the smallest run so far", err=True)
+    if shrunk is None:
+        click.echo("nothing to shrink: the token's run violates no rule with this code", err=True)
+        sys.exit(EXIT_CODES["unknown"])
+    stem = f"shrunk-{shrunk.outcome.violations[0].rule}.{shrunk.seed}"
+    # An earlier result may have been edited since, so keep it.
+    path, number = out / f"{stem}.toml", 1
+    while os.path.lexists(path):
+        number += 1
+        path = out / f"{stem}-{number}.toml"
+    write_file(path, format_scenario(shrunk.scenario).encode(), replace=False)
+    extra = {"file": str(path), "runs": shrunk.runs, "faults": len(shrunk.scenario.fault)}
+    if not as_json:
+        click.echo(
+            f"{plural(len(shrunk.scenario.fault), 'fault')} left "
+            f"after {plural(shrunk.runs, 'run')}; wrote {path}"
+        )
+    _print_outcome(shrunk.outcome, as_json=as_json, extra=extra)
+    _interrupts().exit_if_caught()
+    sys.exit(EXIT_CODES["violated"])
+
+
+class _SweepProgress(ProgressLine):
+    """Terminal progress line of a sweep. Violations are printed above it as they occur."""
+
+    def __init__(self, results: Sweep) -> None:
+        super().__init__()
+        self._results = results
+        # Running totals, because summing a long sweep for every redraw would slow it down.
+        self._violated = 0
+        self._sim_seconds = 0.0
+
+    def update(self, new_results: list[dict[str, Any]]) -> None:
+        """Print each new seed's first violation, and redraw the line."""
+        for result in new_results:
+            self._sim_seconds += result["sim_seconds"]
+            if self.is_shown and result["violations"]:
+                self._violated += 1
+                self.warn(f"seed {result['seed']}: {result['violations'][0]['text']}")
+        done, planned = len(self._results.results), self._results.planned
+        seconds, left = self.seconds, self.time_left(done, planned)
+        self.draw(
+            f"{done:,} of {planned:,} seeds, {self._violated} violated, {done / seconds:.2f} "
+            f"seeds/s, {self._sim_seconds / seconds:.1f} simulated s/s, {left}"
+        )
+
+
+def _print_counters(counters: Mapping[str, int]) -> None:
+    if reached := [f"{name} {count:,}" for name, count in sorted(counters.items()) if count]:
+        click.echo(f"  {', '.join(reached)}")
+    if names := never_reached(counters):
+        click.echo(f"  never reached: {', '.join(names)}")
+
+
+@contextmanager
+def _progress_line(scenario: Scenario) -> Iterator[Callable[[int], None]]:
+    """Yield a function that shows a run's virtual time on a terminal line.
+
+    The line is erased when the `with` body ends.
+    """
+    line = ProgressLine()
+
+    def progress(now_ms: int) -> None:
+        seconds, left = now_ms / 1000, line.time_left(now_ms, scenario.duration.ms)
+        line.draw(f"{seconds:.0f} s simulated, {seconds / line.seconds:.1f} s/s, {left}")
+
+    with line:
+        yield progress
+
+
+def _print_node(finished: Run, table: int, node: int) -> None:
+    if table in finished.traffic and (from_ms := finished.traffic[table].complete_from_ms):
+        click.echo(
+            f"The messages before {from_ms} ms are a sample. "
+            "To see all messages before an earlier time, pass that time to --until.",
+            err=True,
+        )
+    for event in finished.traces.get(table, []):
+        if node in {event.host, event.peer}:
+            destination = (
+                f" -> {event.peer} at {event.at_ms} ({event.size} bytes)" if event.peer >= 0 else ""
+            )
+            click.echo(f"{event.ms:>9} ms  {event.host:>3} {event.kind}{destination} {event.text}")
+
+
+def _print_outcome(outcome: Outcome, *, as_json: bool, extra: dict[str, Any]) -> None:
+    if as_json:
+        click.echo(json.dumps({**outcome.to_dict(), **extra}))
+        return
+    speed = outcome.events / max(outcome.wall_seconds, 1e-6)
+    verb = "of real time" if outcome.tier == "process" else "simulated"
+    unused = unused_classes(outcome.counters) if outcome.verdict == "ok" else ()
+    caveat = f", but it did not use {', '.join(unused)}" if unused else ""
+    click.echo(f"{outcome.name} seed {outcome.seed}: {outcome.verdict}{caveat}")
+    for violation in outcome.violations[:PRINTED_FAILURES_MAX]:
+        click.echo(f"  {violation.describe()}")
+    if len(outcome.violations) > PRINTED_FAILURES_MAX:
+        click.echo(f"  and {len(outcome.violations) - PRINTED_FAILURES_MAX} more tables")
+    if outcome.interruption:
+        click.echo(f"  {outcome.interruption}")
+    for missing in outcome.missing:
+        click.echo(f"  inconclusive, missing: {missing}")
+    if outcome.skipped:
+        click.echo(f"  drawn, but did not happen: {', '.join(outcome.skipped)}")
+    click.echo(
+        f"  {outcome.sim_seconds:.1f} s {verb} in {outcome.wall_seconds:.2f} s, "
+        f"{outcome.events:,} events, {speed:,.0f} events/s"
+    )
+    click.echo(f"  {outcome.note}")
+    _print_counters(outcome.counters)
+    if extra.get("run"):
+        click.echo(f"  saved in {extra['run']}")
+    if not outcome.interruption:  # No replay would stop at the same point.
+        click.echo(f"  replay {outcome.token}")
+
+
+def run_command() -> int:
+    """Run the command line and return one of the exit codes in the module docstring."""
+    use_utf8_streams()
+    try:
+        code = cli.main(standalone_mode=False)
+    except click.ClickException as error:
+        error.show()
+        code = EXIT_USAGE
+    except OSError as error:
+        # Some OSErrors carry a file name and a system message; others carry only their own text.
+        message = (
+            f"{error.strerror}: {error.filename}" if error.filename else error.strerror or error
+        )
+        click.echo(f"Error: {message}", err=True)
+        code = EXIT_USAGE
+    except click.Abort:
+        code = EXIT_INTERRUPTED
+    except Exception:  # noqa: BLE001  (Python's exit code 1 would mean a violation)
+        traceback.print_exc()
+        click.echo("This is an internal error in netsim, not a protocol violation.", err=True)
+        code = EXIT_CODES["unknown"]
+    return code if isinstance(code, int) else 0
