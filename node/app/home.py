@@ -93,6 +93,10 @@ class Home(OwnerPage):
             for game in self._games:
                 if game.is_current and game.unfinished_table is not None:
                     self.resume(game.chain_id.hex())
+                elif (
+                    game.is_current and game.error and not isinstance(game.error, OtherVersionError)
+                ):
+                    self._update(error=self._report(game.error))
 
     def _reopen(self, lobby: StoredLobby) -> None:
         plan = NewTable(

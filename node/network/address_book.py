@@ -8,6 +8,7 @@ addresses may belong to an uninvolved host, and are dialed less often (see `dial
 """
 
 import ipaddress
+import logging
 import math
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
@@ -36,6 +37,8 @@ from node.replica.names import validate_name
 from node.storage.files import read_checksummed, write_atomic
 from node.storage.table_file import Table, validate_addresses
 from transport.base import Address, parse_address
+
+log = logging.getLogger(__name__)
 
 BOOK_BYTES_MAX = 4 << 20
 """Size limit of the address book file; fits eight signed addresses for every member slot."""
@@ -417,18 +420,20 @@ def genesis_entries(table: Table) -> tuple[AddressEntry, ...]:
 
 
 def load_address_book(path: Path, table: Table) -> AddressBook:
-    """Load the address book from `path`, or build it from the table file if there is none yet.
+    """Load the address book from `path`, or else build it from the table file.
 
-    Raises:
-        OperatorError: The file is corrupt or has an unsupported version.
+    The file is only a cache, because the members announce their addresses again. One that cannot
+    be read is therefore treated like a missing one.
     """
-    if not path.exists():
-        return AddressBook(table.chain_id, genesis_entries(table), path)
-    try:
-        record = decode_as(read_checksummed(path, _BOOK_TAG, BOOK_BYTES_MAX), _BookFile)
-        return AddressBook(table.chain_id, record.entries, path, record.verified, is_own_file=True)
-    except DecodeError as error:
-        raise OperatorError(f"{path} is not a valid address book: {error}") from None
+    if path.exists():
+        try:
+            record = decode_as(read_checksummed(path, _BOOK_TAG, BOOK_BYTES_MAX), _BookFile)
+            return AddressBook(
+                table.chain_id, record.entries, path, record.verified, is_own_file=True
+            )
+        except (OperatorError, DecodeError) as error:
+            log.warning("address book unusable, starting with the founders reason=%s", error)
+    return AddressBook(table.chain_id, genesis_entries(table), path)
 
 
 def dialable(addresses: Iterable[str]) -> list[str]:

@@ -33,6 +33,7 @@ from node.storage.config import TableDir
 from node.storage.encryption import without_secrets
 from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
+from node.storage.sqlite_connection import describe_damage
 from node.storage.store import STORE_FILE, Store
 from node.storage.table_file import Table, load_table, rules_of
 from node.system import PYTHON_COMMAND
@@ -83,7 +84,7 @@ def open_store(table_dir: TableDir) -> Iterator[Store]:
     try:
         yield store
     except DecodeError as error:  # The checksums detect only accidents, not a forged record.
-        raise OperatorError(f"{store.path} is damaged: {error}") from None
+        raise OperatorError(describe_damage(store.path, error)) from None
     finally:
         store.close()
 

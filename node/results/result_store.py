@@ -63,6 +63,7 @@ STACKS_CACHED = 8
 The cache must be bounded, because a peer can cause lookups for any number of tables.
 """
 SUFFIX = ".result"
+_REMEDY = "restore it from a backup, or delete it"
 _TAG = "result-file"
 LABELS_FILE = "labels.bin"
 _LABELS_TAG = "labels-file"
@@ -99,14 +100,14 @@ class ResultStore:
             try:
                 self.labels = read_record(path, _LABELS_TAG, LABELS_BYTES_MAX, Labels)
             except OperatorError:
-                self.damaged.append(f"{path} is damaged")
+                self.damaged.append(f"{path} is damaged: {_REMEDY}")
 
     def _load(self, paths: Iterable[Path]) -> None:
         """Replace the results in memory with those in the files `paths`."""
         tables: dict[bytes, list[HeldResult]] = {}
         for path in sorted(paths):
             try:
-                held = read_record(path, _TAG, FILE_BYTES_MAX, HeldResult)
+                held = read_record(path, _TAG, FILE_BYTES_MAX, HeldResult, remedy=_REMEDY)
             except OperatorError as error:
                 self.damaged.append(str(error))
                 continue

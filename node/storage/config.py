@@ -268,6 +268,7 @@ class _ConfigFile(InternetOptions, frozen=True):
     public: tuple[str, ...] = ()
 
 
+_NICKNAME_LINE = 'a line such as `nickname = "anna"`'
 _SETTING_TYPES = {field.encode_name: field.type for field in msgspec.structs.fields(_ConfigFile)}
 _TYPE_NAMES = {str: "a string", bool | None: "true or false", tuple[str, ...]: "a list of strings"}
 
@@ -340,7 +341,10 @@ def read_config(data_dir: DataDir) -> Config:
     try:
         settings = parse_toml(decode_text(data))
     except ValueError as error:
-        raise OperatorError(f"{path} is not valid TOML: {error}") from None
+        raise OperatorError(
+            f"{path} is not valid TOML: {error}. Correct it, or replace its contents with "
+            f"{_NICKNAME_LINE}"
+        ) from None
     try:
         return parse_config(settings)
     except OperatorError as error:
@@ -365,7 +369,7 @@ def parse_config(settings: dict[str, object]) -> Config:
             shown = re.sub("(?<![^/])[^/]*@", "", repr(value))[:80]  # A URL may contain a password.
             raise OperatorError(f"{key} = {shown} must be {_TYPE_NAMES[kind]}") from None
     if "nickname" not in settings:
-        raise OperatorError('nickname is missing: add a line such as `nickname = "anna"`')
+        raise OperatorError(f"nickname is missing: add {_NICKNAME_LINE}")
     file = msgspec.convert(settings, _ConfigFile)
     nickname = normalize_name(file.nickname)
     if error_message := validate_person_name("nickname", nickname):

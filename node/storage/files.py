@@ -202,8 +202,10 @@ def read_if_present(path: Path, bytes_max: int) -> bytes | None:
     return None
 
 
-def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
+def read_checksummed(path: Path, tag: str, bytes_max: int, *, remedy: str = "") -> bytes:
     """Read a file written by `write_atomic`, verify its checksum and return its contents.
+
+    `remedy` tells the player what to do if the file is damaged.
 
     Raises:
         OperatorError: The file is missing, unreadable, longer than `bytes_max`, or corrupted.
@@ -216,11 +218,11 @@ def read_checksummed(path: Path, tag: str, bytes_max: int) -> bytes:
         )
     data, checksum = content[:-DIGEST_BYTES], content[-DIGEST_BYTES:]
     if digest(tag, data) != checksum:
-        raise OperatorError(f"{path} is damaged: checksum mismatch")
+        raise OperatorError(f"{path} is damaged: {remedy or 'checksum mismatch'}")
     return data
 
 
-def read_record(path: Path, tag: str, bytes_max: int, schema: type[T]) -> T:
+def read_record(path: Path, tag: str, bytes_max: int, schema: type[T], *, remedy: str = "") -> T:
     """Read a record that this or an older version has written with `write_atomic`.
 
     Fields that were appended to a record since then get their defaults, at any depth.
@@ -228,7 +230,7 @@ def read_record(path: Path, tag: str, bytes_max: int, schema: type[T]) -> T:
     Raises:
         OperatorError: As for `read_checksummed`, or the file holds no such record.
     """
-    data = read_checksummed(path, tag, bytes_max)
+    data = read_checksummed(path, tag, bytes_max, remedy=remedy)
     try:
         return convert_as(decode_as(data, tuple, is_trusted=True), schema)
     except DecodeError:

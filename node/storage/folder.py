@@ -36,7 +36,9 @@ def find_folder(path: Path) -> Path:
             try:
                 text = decode_text(data).strip()
             except ValueError as error:
-                raise OperatorError(f"cannot read {file}: {error}") from None
+                raise OperatorError(
+                    f"cannot read {file}: {error}. Write the folder's path into it again"
+                ) from None
             path = Path(text.strip('"')).expanduser()  # Windows copies a path with quotes.
             if not (path.is_absolute() and str(path).isprintable()):
                 raise OperatorError(f"{file} must hold the full path of a folder, as plain text")

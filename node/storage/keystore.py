@@ -165,7 +165,8 @@ def _read_key_file(path: Path) -> _KeyFile:
     with trying_to(f"read {path}"):
         if not path.exists():
             raise OperatorError(f"{path} does not exist", hint="create an identity with `init`")
-    data = read_checksummed(path, _FILE_TAG, KEY_FILE_BYTES_MAX)
+    remedy = f"restore it from a backup, or rename the folder {path.parent} to be a new player"
+    data = read_checksummed(path, _FILE_TAG, KEY_FILE_BYTES_MAX, remedy=remedy)
     try:
         record = decode_as(data, _KeyFile)
     except DecodeError as error:

@@ -64,4 +64,12 @@ def describe_sqlite_error(path: Path, error: sqlite3.Error) -> str:
         case sqlite3.SQLITE_CANTOPEN | sqlite3.SQLITE_READONLY | sqlite3.SQLITE_PERM:
             return f"cannot open {path}: {error}"
         case _:
-            return f"{path} is damaged: {error}. Keep a copy and stop using it on this disk"
+            return describe_damage(path, error)
+
+
+def describe_damage(path: Path, detail: object) -> str:
+    """Return the operator message, with its remedy, for any damaged file of a table's store."""
+    return (
+        f"{path} is damaged: {detail}. Move steps.bin and all store.db files out of that folder "
+        "and start again, to download the game from the other players"
+    )

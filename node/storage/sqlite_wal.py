@@ -11,6 +11,7 @@ from typing import IO
 
 from node.errors import OperatorError, trying_to
 from node.storage.files import open_regular
+from node.storage.sqlite_connection import describe_damage
 
 SEARCH_BYTES_MAX = 256 << 20
 """How far after a corrupted frame to search for commits: 16 times the usual size of a full log."""
@@ -32,7 +33,7 @@ def check_log(path: Path) -> None:
     wal = path.with_name(f"{path.name}-wal")
     with trying_to(f"read {wal}"), suppress(FileNotFoundError), open_regular(wal) as log:
         if has_lost_commits(log):
-            raise OperatorError(f"{wal} is damaged: complete commits follow a corrupted frame")
+            raise OperatorError(describe_damage(wal, "complete commits follow a corrupted frame"))
 
 
 def has_lost_commits(log: IO[bytes]) -> bool:

@@ -44,7 +44,12 @@ from consensus.protocol.messages import Body, Header, VoteKind
 from node import system
 from node.errors import OperatorError
 from node.storage.files import lock_data_dir, set_aside
-from node.storage.sqlite_connection import connect, describe_sqlite_error, open_writer
+from node.storage.sqlite_connection import (
+    connect,
+    describe_damage,
+    describe_sqlite_error,
+    open_writer,
+)
 from node.storage.sqlite_wal import check_log
 from node.storage.wal import WAL_FILE
 from node.storage.watermark import SigningWatermark, newest_vote
@@ -471,7 +476,7 @@ class Store:
         (version,) = self._db.execute("PRAGMA user_version").fetchone()
         (application,) = self._db.execute("PRAGMA application_id").fetchone()
         if application != APPLICATION_ID:
-            raise OperatorError(f"{self.path} is not a BitCraps store, or its header is damaged")
+            self._raise_damaged("its header says that it is not a BitCraps store")
         if version not in {SCHEMA_VERSION, WAL_SCHEMA_VERSION}:
             kind = "a newer" if version > WAL_SCHEMA_VERSION else "another"
             raise OperatorError(
@@ -521,9 +526,7 @@ class Store:
             self._raise_damaged("its schema is not valid text")
 
     def _raise_damaged(self, detail: str) -> NoReturn:
-        raise OperatorError(
-            f"{self.path} is damaged: {detail}. Keep a copy and stop using it on this disk"
-        )
+        raise OperatorError(describe_damage(self.path, detail))
 
 
 class NodeStore(Store):

@@ -209,7 +209,8 @@ def load_table(path: Path) -> Table:
         OtherVersionError: The file has another rules version.
         OperatorError: The file is missing or corrupted, or has an invalid descriptor or acceptance.
     """
-    data = read_checksummed(path, TABLE_TAG, TABLE_BYTES_MAX)
+    remedy = "restore it from a backup or from another player's computer, or open a new table"
+    data = read_checksummed(path, TABLE_TAG, TABLE_BYTES_MAX, remedy=remedy)
     try:
         if (version := _rules_version(data)) != RULES_VERSION:
             raise OtherVersionError(_version_mismatch_message(path.parent, version))
@@ -218,7 +219,9 @@ def load_table(path: Path) -> Table:
         raise OperatorError(f"{path} is not a table file: {error}") from None
     carried, start_path = _StartFile(b"", b""), path.with_name(START_FILE)
     if record.descriptor.start:
-        carried = read_record(start_path, _START_TAG, 2 * CHECKPOINT_BYTES_MAX, _StartFile)
+        carried = read_record(
+            start_path, _START_TAG, 2 * CHECKPOINT_BYTES_MAX, _StartFile, remedy=remedy
+        )
     if start_hash(carried.start) != record.descriptor.start:
         raise OperatorError(f"{start_path} belongs to another table")
     table = Table(

@@ -16,13 +16,13 @@ from struct import Struct
 from node import system
 from node.errors import OperatorError
 from node.storage.files import read_if_present
+from node.storage.sqlite_connection import describe_damage
 
 WAL_FILE = "steps.bin"
 WAL_BYTES = 1 << 20
 SECTOR_BYTES = 512
 """The unit that a disk writes atomically."""
 _CHECKSUM_BYTES = 16
-_ADVICE = "Keep a copy and stop using it on this disk"
 _FILE_HEADER = Struct(f">8s{_CHECKSUM_BYTES}s{_CHECKSUM_BYTES}s")
 """File header: magic bytes, the secret that keys the entries' checksums, and the secret's checksum.
 
@@ -116,7 +116,7 @@ def read_entries(data_dir: Path, position: int) -> Iterator[bytes]:
     content = read_if_present(path := data_dir / WAL_FILE, WAL_BYTES) or b""
     if (secret := _parse_secret(content)) is None:
         if any(content[: _FILE_HEADER.size]):
-            raise OperatorError(f"{path} is damaged: its header is invalid. {_ADVICE}")
+            raise OperatorError(describe_damage(path, "its header is invalid"))
         return
     offset, number = SECTOR_BYTES, 0
     while (parsed := _parse_entry(content, offset, secret, position)) and parsed[0] == number:
@@ -126,9 +126,7 @@ def read_entries(data_dir: Path, position: int) -> Iterator[bytes]:
     # Each entry is synced before the next is written, so no valid entry can follow a torn write.
     for later_offset in range(offset, len(content), SECTOR_BYTES):
         if (parsed := _parse_entry(content, later_offset, secret, position)) and parsed[0] > number:
-            raise OperatorError(
-                f"{path} is damaged: valid entries follow a corrupted one. {_ADVICE}"
-            )
+            raise OperatorError(describe_damage(path, "valid entries follow a corrupted one"))
 
 
 def _parse_secret(content: bytes) -> bytes | None:

@@ -92,6 +92,16 @@ def test_lobby_leads_to_neither_port_that_another_program_has_taken(start_app: S
     assert parse_invite(link).addresses != (f"127.0.0.1:{old.table_port}",)
 
 
+def test_app_says_why_a_damaged_table_does_not_resume(start_app: StartApp) -> None:
+    app = start_app("Anna")
+    start_alone(app)
+    wait_until(lambda: load_app_settings(DataDir(app.data_dir)).is_playing)
+    app.kill()
+    DataDir(app.data_dir).require_current().table.write_bytes(b"")
+    app.start()
+    app.wait_for(lambda state: "table.bin is damaged: restore it" in str(state["error"]))
+
+
 def test_commands_beside_an_app_on_home_mention_the_app(start_app: StartApp) -> None:
     app = start_app("Anna")
     start_alone(app)

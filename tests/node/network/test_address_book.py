@@ -7,7 +7,6 @@ import pytest
 from consensus.crypto.signing import Domain, sign_envelope
 from consensus.encoding import encode
 from consensus.protocol.messages import FrameType
-from node.errors import OperatorError
 from node.network.address_book import (
     ANNOUNCEMENT_BURST,
     ANNOUNCEMENT_BYTES_MAX,
@@ -212,7 +211,7 @@ def test_address_change_is_announced_once_and_lists_old_addresses_after_new_ones
     assert len(book.addresses_of(ANNOUNCER)) == ADDRESSES_MAX
 
 
-def test_address_book_is_reloaded_after_restart_and_corruption_is_reported(tmp_path: Path) -> None:
+def test_address_book_is_reloaded_after_restart_and_rebuilt_if_damaged(tmp_path: Path) -> None:
     path = tmp_path / "peers.bin"
     original = load_address_book(path, TABLE)
     assert original.entries() == genesis_entries(TABLE)
@@ -226,8 +225,7 @@ def test_address_book_is_reloaded_after_restart_and_corruption_is_reported(tmp_p
     assert reloaded.has_announced(ANNOUNCER)
     assert not reloaded.has_announced(newcomer[0])
     path.write_bytes(path.read_bytes()[:-1])
-    with pytest.raises(OperatorError, match="damaged"):
-        load_address_book(path, TABLE)
+    assert load_address_book(path, TABLE).entries() == genesis_entries(TABLE)
 
 
 def test_unverified_member_numbers_are_kept_until_the_chain_assigns_those_numbers() -> None:

@@ -263,7 +263,7 @@ def test_damaged_file_is_reported_and_skipped(store: ResultStore, tmp_path: Path
     store.add(second, OWN)
     path.write_bytes(path.read_bytes()[:-1])
     reopened = ResultStore(tmp_path, ME)
-    assert reopened.damaged == [f"{path} is damaged: checksum mismatch"]
+    assert reopened.damaged == [f"{path} is damaged: restore it from a backup, or delete it"]
     assert reopened.results(GROUP) == [second]
 
 
