@@ -22,6 +22,8 @@ _ROLL_IS_COMING = frozenset({
     ReceiptCode.TOO_EARLY, ReceiptCode.NO_DICE, ReceiptCode.VALIDATORS_CHANGING,
 })  # fmt: skip
 """The receipts of a `Roll` after which the player only has to wait."""
+_TERMINAL_HELP = "; `help bets` lists them"
+"""The parser's advice for an unknown bet, which a program cannot follow."""
 
 
 class RefusedError(OperatorError):
@@ -118,7 +120,7 @@ class Session:
             case Play() as play:
                 return play
             case Refused(reason):
-                raise RefusedError(reason)
+                raise RefusedError(reason.replace(_TERMINAL_HELP, ""))
             case _:
                 raise RefusedError(f"{text!r} is neither a bet nor a command that plays or votes")
 

@@ -108,7 +108,7 @@ async def test_refusal_says_why_and_changes_nothing() -> None:
         session = await anna.sit()
         for request, reason in (
             (partial(session.bet, "pass 501"), "500"),
-            (partial(session.bet, "feild 5"), "Did you mean `field 5`"),
+            (partial(session.bet, "feild 5"), "is not a bet. Did you mean `field 5`"),
             (partial(session.bet, "roll"), "not a bet"),
             (partial(session.command, "players"), "neither a bet nor a command"),
             (partial(session.command, "down"), "no bets up"),
