@@ -11,6 +11,7 @@ STANDARD_BORDER = 4
 """The width of the quiet zone in ISO/IEC 18004, in modules (the squares of a code)."""
 NARROW_BORDER = 2
 """The quiet zone of a link for phones, which shares the screen with the game."""
+_WHITE_ON_BLACK, _RESET = "\x1b[97;40m", "\x1b[0m"
 
 
 @lru_cache(maxsize=1)
@@ -30,10 +31,13 @@ def qr_svg(text: str) -> bytes:
 
 
 def qr_text(text: str, *, border: int = STANDARD_BORDER) -> str:
-    """Return a code as lines of block characters, for light text on a dark background."""
+    """Return a code for a terminal, as lines of block characters that end with a newline.
+
+    Each line sets its own colors, because a light terminal would otherwise invert the code.
+    """
     lines = StringIO()
     _encode(text).terminal(lines, border=border, compact=True)
-    return lines.getvalue()
+    return "".join(f"{_WHITE_ON_BLACK}{line}{_RESET}\n" for line in lines.getvalue().splitlines())
 
 
 def _encode(text: str) -> "QRCode":

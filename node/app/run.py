@@ -37,7 +37,7 @@ from node.recording.log_setup import app_log
 from node.runtime.events import Event, EventsDropped, GroupChanged, Notice, StageChanged
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
-from node.storage.files import is_locked, read_status_file
+from node.storage.files import is_locked
 from node.storage.folder import check_folder
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
@@ -51,6 +51,7 @@ from node.terminal.console import (
     tell,
     tell_secret,
 )
+from node.terminal.lobby import attend_lobby
 from node.terminal.status_text import QUIT_STOPS_NODE, QuitTexts
 from node.views.wording import as_sentence
 from transport.base import Address
@@ -367,15 +368,13 @@ async def attach_terminal(
     If that process stops and its standby process takes over, the terminal reconnects.
 
     Raises:
-        NoTableError: The node is at no table, or it has stopped and nothing has replaced it.
+        NoTableError: The node is on the Home screen, or it has stopped and nothing has replaced it.
     """
     if options.page_port is not None or options.guests:
         links = await client.call(GetLinks(options.page_port or 0, options.guests))
         await _show_link(links.owner, opens_browser=is_terminal(sys.stdout))
         if options.guests:
             print_guest_link(links.guests)
-        if read_status_file(data_dir.lobby):  # The page shows a lobby, but the terminal cannot.
-            return
     async with keyboard() as read:
         while not await _play_remotely(client, read, quit_texts):
             tell("\n  The node has stopped. Reconnecting...")
@@ -388,7 +387,8 @@ async def _play_remotely(client: ControlClient, read: Keyboard, quit_texts: Quit
     try:
         async with client, trio.open_nursery() as nursery:
             await nursery.start(_print_remote_notices, client)
-            await run_terminal(client, read, quit_texts)
+            if await attend_lobby(client, read):
+                await run_terminal(client, read, quit_texts)
             has_quit = True
             nursery.cancel_scope.cancel()
     except* NodeEndedError:

@@ -23,7 +23,6 @@ from node.errors import OperatorError
 from node.lifecycle.node import Node, NodeOptions
 from node.output import wait_for_reader
 from node.storage.config import DataDir, read_config
-from node.storage.files import read_status_file
 from node.storage.table_file import rules_of
 from node.terminal.console import print_answer
 from node.terminal.script import run_line
@@ -92,17 +91,14 @@ def play(
     With --page or --guests, the table also opens in your browser. Commands can come from a pipe;
     each one then completes before the next is read. The exit code is then 1 if one was refused.
 
-    -c is for scripts. It also works in a lobby, never starts a node, and exits with 1 at the first
-    refusal. `-c help` lists the commands.
+    -c is for scripts. It never starts a node, and exits with 1 at the first refusal. `-c help`
+    lists the commands.
     """
     if lines:
         if page_port is not None or guests or bluetooth or no_vote:
             raise click.UsageError("-c starts nothing, so it takes no other option than --data")
         run_until_ended(partial(_run_lines, data_dir, lines))
         return
-    if not ((page_port is not None or guests) and read_status_file(data_dir.lobby)):
-        with input_validation():
-            require_table(data_dir)
     options = RunOptions(
         node=NodeOptions(votes=not no_vote, bluetooth=bluetooth), page_port=page_port, guests=guests
     )
@@ -113,6 +109,7 @@ def play(
             client = await open_control(data_dir.root)
         except OperatorError:
             with input_validation():
+                require_table(data_dir)
                 keys, _ = unlock(data_dir), read_config(data_dir)
         else:
             await attach_terminal(

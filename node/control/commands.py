@@ -74,6 +74,7 @@ COMMAND_NAMES = (
     "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
     "restore", "guests", "invite", "hall", "address", "agree", "accept",
 )  # fmt: skip
+QUIT_WORDS = frozenset(("quit", "exit", "q"))
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
 )
@@ -206,7 +207,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
     match words:
         case [] | ["table"]:
             return Redraw()
-        case ["quit" | "exit" | "q"]:
+        case [word] if word in QUIT_WORDS:
             return Quit()
         case ["help" | "?", *topic]:
             return Help(" ".join(topic))

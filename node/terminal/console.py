@@ -161,14 +161,10 @@ def print_answer(answer: Answer) -> None:
 
 
 def print_guest_link(link: str) -> None:
-    """Print the URL at which guests join from a phone and, except beside a log, its QR code.
-
-    The QR code has fixed colors, so that it can be scanned on both light and dark terminals.
-    """
+    """Print the URL at which guests join from a phone and, except beside a log, its QR code."""
     code = "" if is_stderr_a_log() else qr_text(link, border=NARROW_BORDER)
-    lines = [click.style(line, fg="bright_white", bg="black") for line in code.splitlines()]
     place = "anywhere" if "#node=" in link or link.startswith("https:") else "on your Wi-Fi"
-    tell_secret("\n".join((f"Guests {place} can join from a phone: {link}", *lines)))
+    tell_secret("\n".join((f"Guests {place} can join from a phone: {link}", *code.splitlines())))
 
 
 def _columns() -> int:

@@ -165,7 +165,7 @@ def next_game_text(view: NextGameView) -> str:
     notes = "".join(f"{note} " for note in (*view.consequences, *view.notes))
     if view.lacks_game or (view.is_roll_held and not view.offer):
         return f"{notes}{_WAIT_OR_END}"
-    command = "accept" if view.offer_ends_game else "continue"
+    command = "accept" if view.terms else "continue"  # A script's `continue` takes no new terms.
     if view.must_confirm:
         awaited = join_names(view.waiting_for) if view.waiting_for != view.without else ""
         refusal = f", or `start` to go on without {awaited}" if awaited else ""

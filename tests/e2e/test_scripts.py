@@ -1,13 +1,19 @@
 """Scripts drive a running node with `play -c`, or with commands from a pipe."""
 
 import re
+from functools import partial
+from pathlib import Path
 
 import pytest
+import trio
 
 from node.network.invite import parse_invite
+from node.qr import qr_text
+from tests.e2e.visitors import come_and_go
 from tests.harness.hangs import TIMEOUT_SECONDS
-from tests.node.node_processes import NodeProcesses, nodes
-from tests.node.processes import UNTIMED_OPTIONS, read_files, run_checked
+from tests.harness.unattended import SHORT_MATCH, unattended_server
+from tests.node.node_processes import NodeProcesses, nodes, read_until
+from tests.node.processes import UNTIMED_OPTIONS, read_files, run_checked, start
 from tests.node.simulated_commands import Computers, computers, read_invite
 
 __all__ = ["computers", "nodes"]
@@ -34,7 +40,7 @@ async def test_script_opens_a_lobby_plays_a_roll_and_leaves(computers: Computers
     invite = await read_invite(host)
     assert await answer("invite") == invite
     assert parse_invite(await answer("invite reset")) != parse_invite(invite)
-    assert {*await answer("invite qr")} <= {*"█▀▄ \n"}
+    assert await answer("invite qr") == qr_text(await answer("invite")).strip()
     assert "has not started yet: type `start`" in await answer("sit", code=1)
     assert "nobody is waiting" in await answer("admit ben", code=1)
     assert await answer("start") == "The game has started with anna."
@@ -70,3 +76,38 @@ def test_piped_commands_go_on_after_a_refusal_and_then_exit_with_1(
     output, _ = run_checked(*play, stdin_text="games\nfield 5\nleave table\nnever read\n")
     assert "The game is over" in output
     assert nodes.processes["anna"].wait(TIMEOUT_SECONDS) == 0
+
+
+@pytest.mark.slow
+async def test_script_is_told_to_accept_new_rules_and_not_to_continue(computers: Computers) -> None:
+    await computers.open_table(["anna", "ben", "carla"])
+    for name in "anna", "carla":
+        await computers.type(name, "end game")
+    for name in "anna", "carla":
+        await computers.view(name, lambda view: len(view.next_game.computers) == 3)
+        await computers.type(name, "new game buy_in=500")
+    view = await computers.view("ben", lambda view: len(view.next_game.supporters) == 2)
+    assert view.next_game.text.endswith("Type `accept` to agree.")
+    answer = computers.begin_typing("ben", "continue")
+    await answer.finish()
+    assert "Type `accept` to agree." in answer.output + answer.errors
+    assert await computers.type("ben", "accept") == "The next game has started."
+
+
+@pytest.mark.process
+def test_terminal_attaches_to_a_server_before_during_and_after_its_first_match(
+    tmp_path: Path,
+) -> None:
+    data = "--data", tmp_path / "server"
+    with unattended_server(tmp_path / "server", *SHORT_MATCH) as server:
+        output, errors = run_checked("play", *data, stdin_text="dance\n\nhelp\nquit\nsit\n", code=1)
+        assert "it starts once a phone has joined" in errors
+        assert errors.endswith("bitcraps: 1 command failed\n")
+        assert "`invite reset`" in output
+        with start("play", *data) as terminal:
+            read_until(terminal.stderr, "once a phone has joined")
+            trio.run(partial(come_and_go, server.code, 1, finishes=True))
+            read_until(terminal.stdout, "Game over")
+            terminal.communicate("quit\n", timeout=TIMEOUT_SECONDS)
+        assert terminal.returncode == 0
+        assert "Game over" in run_checked("play", *data, stdin_text="quit\n")[0]

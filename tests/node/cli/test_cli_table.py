@@ -197,8 +197,8 @@ def test_join_reads_the_invite_from_stdin_and_needs_none_to_rejoin(
     processes.append(host)
     assert host.stdout is not None
     invite = host.stdout.readline()
-    for command_name in ("play", "status"):
-        _, errors = run_checked(command_name, "--data", anna, code=2)
+    for command_name, code in ("play", 0), ("status", 2):
+        _, errors = run_checked(command_name, "--data", anna, code=code)
         assert "has not started: 1 more player needs to join with the invite" in errors
         assert "; joined so far: anna" in errors
     joiner = start("join", "-", "--data", ben)
