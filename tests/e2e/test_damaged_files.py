@@ -17,7 +17,7 @@ pytestmark = pytest.mark.slow
 DAMAGES: dict[str, Callable[[bytes], bytes]] = {
     "zeroed": lambda data: bytes(len(data)),
     "empty": lambda _: b"",
-    "truncated": lambda data: data[: min(len(data) // 2, 15)],
+    "truncated": lambda data: data[: len(data) // 2],
 }
 REMEDIES = {
     "bitcraps-version.txt": "delete that file",
@@ -41,13 +41,13 @@ def test_refusal_names_the_file_and_a_remedy_and_keeps_the_file(nodes: NodeProce
     for name, remedy in REMEDIES.items():
         (path,) = nodes.data_dir("anna").rglob(name)
         intact = path.read_bytes()
-        for damage in DAMAGES.values():
-            path.write_bytes(damage(intact))
+        for damaged in bytes(len(intact)), b"", intact[:15]:  # Half a TOML file can be valid.
+            path.write_bytes(damaged)
             result = run("play", "--data", nodes.data_dir("anna"))
             assert result.returncode in {1, 2}
             assert str(path) in result.stderr
             assert remedy in result.stderr
-            assert path.read_bytes() == damage(intact)
+            assert path.read_bytes() == damaged
         path.write_bytes(intact)
 
 

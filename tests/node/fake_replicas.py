@@ -67,7 +67,7 @@ class ScriptedReplica:
     coordinator = SimpleNamespace(
         view=1,
         sign_guard=SimpleNamespace(disabled_reason="", floor=0),
-        timing=SimpleNamespace(clock_lead_ms=None),
+        timing=SimpleNamespace(clock_lead_ms=None, clocks_compared=0),
     )
     validators = SimpleNamespace(q=0, n=1)
     player = 0

@@ -30,7 +30,7 @@ from tests.node.processes import (
     start,
     wait_until,
 )
-from tests.node.terminal.test_prompt import CTRL_C, Screen
+from tests.node.terminal.screen import CTRL_C, Screen
 
 pytestmark = pytest.mark.posix("non-blocking pipes, pseudo-terminals and signals")
 

@@ -114,7 +114,7 @@ def test_result_of_version_0_1_0_counts_and_one_of_an_unknown_format_is_kept(
     (held,) = (held for held in store.all() if held.summary.name == "monday")
     path = DataDir(tmp_path).results / f"{held.id.hex()}.result"
     fields: Any = decode(read_checksummed(path, "result-file", FILE_BYTES_MAX))
-    key, ((*summary, players, _continues), evidence, _match, _origins), *others, _floor = fields
+    key, ((*summary, players, _continues), evidence, *_later_fields), *others, _floor = fields
     old = (key, ((*summary, [player[:6] for player in players]), evidence), *others)
     before = run()
     write_atomic(path, "result-file", encode(old), replace=True)
