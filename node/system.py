@@ -363,6 +363,14 @@ def raise_sighup() -> None:
         signal.raise_signal(signal.SIGHUP)
 
 
+def is_background_job() -> bool:
+    """Return True if standard input is this process's terminal, and another job is using it."""
+    if sys.platform != "win32":
+        with suppress(OSError):  # It is another terminal, or it has closed.
+            return os.tcgetpgrp(sys.stdin.fileno()) not in {0, os.getpgrp()}
+    return False
+
+
 def suspend_job() -> None:
     """Suspend the process group as Ctrl-Z does, except on Windows, which has no job control.
 

@@ -285,6 +285,10 @@ def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Refuse
             return Refused(next_game_text(view.next_game))
         case ["continue"]:
             return NextGame(offer=harmless_offer, shown=shown, without=without)
+        case ["accept"] if not view.next_game.offer and view.offer is None:
+            return Refused(
+                "nobody is proposing a game: type `continue` or `new game` to propose one"
+            )
         case ["accept"]:
             return NextGame(offer=view.next_game.offer, shown=shown, without=without)
         case ["cancel"]:

@@ -17,11 +17,11 @@ from typing import TextIO
 
 import trio
 from prompt_toolkit import PromptSession
-from prompt_toolkit.application import Application, in_terminal
+from prompt_toolkit.application import Application
 from prompt_toolkit.buffer import Buffer
 from prompt_toolkit.completion import Completer, Completion
 from prompt_toolkit.document import Document
-from prompt_toolkit.filters import Condition
+from prompt_toolkit.filters import Condition, is_searching
 from prompt_toolkit.key_binding import KeyBindings
 from prompt_toolkit.output import ColorDepth
 from prompt_toolkit.output.vt100 import Vt100_Output
@@ -29,41 +29,59 @@ from prompt_toolkit.renderer import CPR_Support
 from typing_extensions import override
 
 from node.output import FLUSH_SECONDS, drain_output
-from node.system import enable_escape_sequences, is_terminal, raise_sighup, suspend_job
+from node.system import (
+    enable_escape_sequences,
+    is_background_job,
+    is_terminal,
+    raise_sighup,
+    suspend_job,
+)
 from node.terminal.completion import Complete
-from transport.asyncio_thread import asyncio_thread
+from transport.asyncio_thread import AsyncioThread, asyncio_thread
 
 PROMPT = "bitcraps> "
+FOREGROUND_POLL_SECONDS = 0.2
 
 
 async def run_prompt(on_line: Callable[[str], None], complete: Complete) -> None:
     """Show the prompt until the terminal closes, and restore the terminal on any exit.
 
     Meanwhile, lines that are written to `sys.stdout` or `sys.stderr` appear above the prompt.
+    Ctrl-Z suspends the process. A background job runs without the prompt, which returns after `fg`.
 
     Args:
         on_line: Called in the trio thread with each line and its newline, or with "" for Ctrl-D.
         complete: Called in the prompt's thread when the player presses Tab.
     """
     token = trio.lowlevel.current_trio_token()
-    app = _create_prompt(lambda line: token.run_sync_soon(on_line, line), complete, token)
+    app = _create_prompt(lambda line: token.run_sync_soon(on_line, line), complete)
     enable_escape_sequences()
     async with asyncio_thread() as thread:
-        with ExitStack() as stack:
-            stack.enter_context(redirect_stdout(_AbovePrompt(sys.stdout, app, thread.loop)))
-            if is_terminal(sys.stderr):
-                stack.enter_context(redirect_stderr(_AbovePrompt(sys.stderr, app, thread.loop)))
+        while True:
+            # The system would suspend a background job that reads or configures the terminal.
+            while is_background_job():  # noqa: ASYNC110  (no signal announces `fg`)
+                await trio.sleep(FOREGROUND_POLL_SECONDS)
             try:
-                await thread.call(app.run_async(handle_sigint=False))
+                await _prompt_until_ctrl_z(app, thread)
             except (EOFError, OSError) as error:
                 if isinstance(error, OSError) and error.errno != errno.EIO:
                     raise
                 raise_sighup()  # The terminal has closed, and its own signal can come much later.
+                return
+            # The prompt must be erased before the shell writes.
+            await trio.to_thread.run_sync(drain_output, FLUSH_SECONDS, abandon_on_cancel=True)
+            suspend_job()
 
 
-def _create_prompt(
-    send: Callable[[str], None], complete: Complete, token: trio.lowlevel.TrioToken
-) -> Application[str]:
+async def _prompt_until_ctrl_z(app: Application[str], thread: AsyncioThread) -> None:
+    with ExitStack() as stack:
+        stack.enter_context(redirect_stdout(_AbovePrompt(sys.stdout, app, thread.loop)))
+        if is_terminal(sys.stderr):
+            stack.enter_context(redirect_stderr(_AbovePrompt(sys.stderr, app, thread.loop)))
+        await thread.call(app.run_async(handle_sigint=False))
+
+
+def _create_prompt(send: Callable[[str], None], complete: Complete) -> Application[str]:
     keys = KeyBindings()
     session = PromptSession[str](
         PROMPT,
@@ -81,18 +99,13 @@ def _create_prompt(
             send(f"{line}\n")
         return False  # Clears the line.
 
-    async def suspend(_event: object) -> None:
-        async with in_terminal():
-            # The prompt must be erased before the shell writes.
-            await asyncio.to_thread(drain_output, FLUSH_SECONDS)
-            await asyncio.to_thread(
-                lambda: trio.from_thread.run_sync(suspend_job, trio_token=token)
-            )
-
     # The terminal is in raw mode, where these keys have no effect of their own.
     keys.add("c-c")(lambda _: signal.raise_signal(signal.SIGINT))
     keys.add("c-d", filter=Condition(lambda: not session.default_buffer.text))(lambda _: send(""))
-    keys.add("c-z")(suspend)
+    keys.add("c-z")(lambda event: event.app.exit(result=""))
+    # By default, these two start a search and quote the next key, which would swallow a command.
+    keys.add("c-s", filter=~is_searching)(lambda _: None)
+    keys.add("c-q")(lambda _: None)
     session.default_buffer.accept_handler = accept
     # Do not ask for the cursor position: a reply that arrives after the exit goes to the shell.
     session.app.renderer.cpr_support = CPR_Support.NOT_SUPPORTED

@@ -56,8 +56,8 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
 
     Attributes:
         is_possible: The table has ended or is stalled, so `continue` and `new game` are accepted.
-        reason: A sentence on why the table is stuck, or why it ended although nobody chose to end
-            it. Otherwise "".
+        reason: A sentence on why the table is stuck, why it ended although nobody chose to end it,
+            or who has opened a lobby for the next game. Otherwise "".
         absent: The validators to which this node has no link.
         declined: The players at another table, which the node's owner has declined to join.
         removed_by: Those who have removed the node's owner from the group, if nobody else is left
@@ -102,6 +102,11 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
     def offer_ends_game(self) -> bool:
         """True if the offer is a new game, although this one is not over."""
         return bool(self.terms and self.consequences)
+
+    @property
+    def has_lobby(self) -> bool:
+        """True if `reason` says that another player has opened a lobby for the next game."""
+        return isinstance(self.reason, Text) and self.reason.code == "next_has_lobby"
 
     @property
     def is_agreed(self) -> bool:
@@ -161,6 +166,9 @@ def next_game_text(view: NextGameView) -> str:
     Depending on `view`, it suggests the command `continue`, shows what other players propose, or
     lists those who have yet to agree.
     """
+    if view.has_lobby:
+        rest = next_game_text(replace(view, reason="")) if view.offer else ""
+        return f"{view.reason} Type `quit`, and run `bitcraps join INVITE`. {rest}".rstrip()
     absent = join_names(view.absent)
     notes = "".join(f"{note} " for note in (*view.consequences, *view.notes))
     if view.lacks_game or (view.is_roll_held and not view.offer):

@@ -8,6 +8,7 @@ from node.group.next_table.situation import Situation
 from node.group.next_table.states import Moved, Signed
 from node.group.presence import Chunk, Consent, Presence
 from node.replica.genesis import MEMBERS_MAX
+from transport.link import NO_CHAIN
 
 
 def presence_for(now: Situation, link: PeerLink) -> Presence:
@@ -23,9 +24,11 @@ def presence_for(now: Situation, link: PeerLink) -> Presence:
     if isinstance(now.state, Moved):
         return replace(presence, chain_id=now.state.table.chain_id, table=(now.state.table.record,))
     if (hosted := now.hosted) is not None:
-        if all(computer.identity != link.identity for computer in hosted.computers):
-            return presence
-        return replace(presence, hosted=(hosted,), consent=own_consent(now))
+        if any(computer.identity == link.identity for computer in hosted.computers):
+            return replace(presence, hosted=(hosted,), consent=own_consent(now))
+        # A player who is still at the last table would otherwise wait there for this one.
+        is_left_behind = link.chain_id != NO_CHAIN and facts.known_name(link.identity)
+        return replace(presence, hosted=(hosted,)) if is_left_behind else presence
     presence = replace(presence, consent=own_consent(now))
     if not facts.is_at_table:
         return presence

@@ -43,7 +43,7 @@ def next_game_view(now: Situation) -> NextGameView:
     view = NextGameView(
         **msgspec.structs.asdict(now.agreement),
         is_possible=True,
-        reason=table.stall.reason,
+        reason=_lobby_notice(now) or table.stall.reason,
         absent=table.quorum.absent,
         declined=now.offers.declined,
         offer="" if terms is None else terms.id,
@@ -61,6 +61,14 @@ def next_game_view(now: Situation) -> NextGameView:
     return view if offer else _with_advice(now, view)
 
 
+def _lobby_notice(now: Situation) -> Wording:
+    """Return a sentence on a known computer that has opened a lobby after this game, or ""."""
+    facts = now.facts
+    hosts = (facts.known_name(key) for key, presence in facts.heard.items() if presence.hosted)
+    name = min(filter(None, hosts), default="")
+    return Text("next_has_lobby", {"name": name}) if name and facts.table.is_finished else ""
+
+
 def _with_advice(now: Situation, view: NextGameView) -> NextGameView:
     """Add `text` and `is_suggested` once the player should hear of a next table."""
     table, has_left = now.facts.table, now.signatures.has_left
@@ -69,7 +77,7 @@ def _with_advice(now: Situation, view: NextGameView) -> NextGameView:
     is_due = table.stall.is_worth_asking
     # At a paused table, only a player who tries to play on is waiting for anything.
     is_waiting = table.has_pending_action or not table.is_paused
-    if not (is_asked or has_left or (is_due and is_waiting)):
+    if not (is_asked or has_left or view.has_lobby or (is_due and is_waiting)):
         return view
     is_suggested = is_asked or (is_due and not (table.is_paused or view.is_minority))
     return replace(view, text=next_game_text(view), is_suggested=is_suggested)

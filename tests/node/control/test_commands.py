@@ -39,7 +39,7 @@ from node.terminal.completion import complete_line
 from node.terminal.table_text import COMMAND_HELP, help_text
 from node.texts import Text, as_clause
 from node.views.lobby import JoinRequestView
-from node.views.next_game import NextGameView, next_game_text
+from node.views.next_game import NextGameView, OfferView, next_game_text
 from node.views.table import BetView, MatchView, PayoutView, RollView, TableView
 from tests.node.view_fixtures import ANNA, BEN, RULES, TABLE
 
@@ -484,6 +484,13 @@ def test_only_accept_agrees_to_a_new_game_before_this_one_is_over(line: str, off
     command = parse_line(line, replace(TABLE, next_game=next_game), RULES)
     assert isinstance(command, NextGame)
     assert command.offer == offer
+
+
+def test_accept_needs_a_proposal_or_another_table() -> None:
+    stopped = replace(TABLE, next_game=NextGameView(is_possible=True))
+    assert isinstance(parse_line("accept", stopped, RULES), Refused)
+    offered = replace(stopped, offer=OfferView(("anna",)))
+    assert isinstance(parse_line("accept", offered, RULES), NextGame)
 
 
 @pytest.mark.parametrize("has_agreed", [False, True])

@@ -13,6 +13,7 @@ from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.processes import spawn_on_terminal
 
 UP, LEFT, CTRL_C, CTRL_D, CTRL_U = "\x1b[A", "\x1b[D", "\x03", "\x04", "\x15"
+CTRL_Q, CTRL_S, CTRL_Z = "\x11", "\x13", "\x1a"
 
 
 def render(output: str) -> list[str]:

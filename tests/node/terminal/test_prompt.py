@@ -1,17 +1,30 @@
 """The prompt on a real pseudo-terminal, judged by what the screen shows."""
 
 import os
+import shlex
 import signal
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 
+import psutil
 import pytest
 
 from tests.harness.hangs import TIMEOUT_SECONDS
-from tests.node.processes import ROOT
-from tests.node.terminal.screen import CTRL_C, CTRL_D, CTRL_U, LEFT, UP, Screen, render
+from tests.node.processes import ROOT, wait_until
+from tests.node.terminal.screen import (
+    CTRL_C,
+    CTRL_D,
+    CTRL_Q,
+    CTRL_S,
+    CTRL_U,
+    CTRL_Z,
+    LEFT,
+    UP,
+    Screen,
+    render,
+)
 
 pytestmark = [pytest.mark.process, pytest.mark.posix("pseudo-terminals and SIGUSR1")]
 
@@ -118,3 +131,51 @@ def test_dumb_terminal_reads_plain_lines() -> None:
 def test_pipe_reads_plain_lines() -> None:
     output = subprocess.check_output(PROGRAM, input="sit\n", text=True, cwd=ROOT)
     assert output == "got 'sit' of 4\nended, prompt_toolkit imported: False\n"
+
+
+def test_ctrl_s_and_ctrl_q_swallow_no_command(screen: Screen) -> None:
+    screen.press(f"s{CTRL_S}it{CTRL_Q}\r")
+    screen.expect("bitcraps> sit", "got 'sit' of 4", "bitcraps>")
+
+
+@pytest.fixture
+def suspended_job() -> Iterator[tuple[Screen, int]]:
+    """A shell in which the program was suspended after "pass" was typed, and the program's id."""
+    screen = Screen("xterm", ["/usr/bin/env", "PS1=$ ", "HISTFILE=", "bash", "--norc", "-ib"])
+    try:
+        screen.expect("$")
+        screen.press(f"{shlex.join(PROGRAM)}\r")
+        screen.expect("bitcraps>")
+        (job,) = psutil.Process(screen.process.pid).children()
+        try:
+            screen.press(f"first\rpass{CTRL_Z}")
+            screen.expect("$")
+            assert job.status() == psutil.STATUS_STOPPED
+            yield screen, job.pid
+        finally:
+            with suppress(psutil.NoSuchProcess):
+                job.kill()
+    finally:
+        screen.process.kill()
+        os.close(screen.fd)
+        screen.process.wait()
+
+
+def test_program_runs_after_bg_and_prompts_again_after_fg(
+    suspended_job: tuple[Screen, int],
+) -> None:
+    screen, pid = suspended_job
+    screen.press("bg; echo resumed\r")
+    screen.expect("resumed", "$")
+    os.kill(pid, signal.Signals["SIGUSR1"])
+    screen.expect("$ echo", "error", "print in a thread")
+    screen.press("fg\r")
+    screen.expect("bitcraps> pass")
+    screen.press(" 10\r")
+    screen.expect("got 'pass 10' of 8", "bitcraps>")
+
+
+def test_suspended_program_can_be_terminated(suspended_job: tuple[Screen, int]) -> None:
+    screen, pid = suspended_job
+    screen.press("kill %1\r")
+    wait_until(lambda: not psutil.pid_exists(pid))
