@@ -4,7 +4,7 @@ A table's clock can be wrong by years. Each result therefore names the games tha
 time orders only the games that these links leave unordered.
 
 Nobody signs a link. The node trusts those in its own results, and lets a peer's link give way if
-it contradicts them.
+it contradicts them, unless the signed blocks and their times support it.
 """
 
 import enum
@@ -107,20 +107,25 @@ class GameOrder:
 
     def _links(self) -> Iterable[tuple[bytes, bytes, _Strength]]:
         """Yield each link to a game that counts, as the later game, the earlier and a strength."""
-        # A peer's result must not make this node's own links look outdated.
-        heights = {
-            game: max((held.source, held.summary.height) for held in self._sources[game])[1]
-            for game in self._counted
-        }
         for game, results in self._sources.items():
             for held in results:
                 if not held.summary.time_ms:  # A table that never starts must not replace stacks.
                     continue
                 trust = _Strength.WITNESSED if held.source == Source.OWN else _Strength.CLAIMED
                 for earlier, seen in held.result.follows:
-                    if earlier != game and earlier in heights:
-                        has_gone_on = seen < heights[earlier]
+                    if earlier != game and earlier in self._counted:
+                        has_gone_on = seen < self._height_of(earlier, held)
                         yield game, earlier, _Strength.OUTDATED if has_gone_on else trust
+
+    def _height_of(self, game: bytes, held: HeldResult) -> int:
+        """Return the height of `game` with which a link in `held` is compared.
+
+        Blocks that this node has missed at a game that it attended may be older than `held`. A peer
+        could then reverse the order with one false link. They count only if their time is later.
+        """
+        counted = self._counted[game].summary
+        _, height = max((each.source, each.summary.height) for each in self._sources[game])
+        return max(height, counted.height) if counted.time_ms > held.summary.time_ms else height
 
 
 def _by_time(held: HeldResult) -> tuple[int, bytes]:

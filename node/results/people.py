@@ -73,6 +73,23 @@ class Labels(Record, frozen=True):
 NO_LABELS = Labels()
 
 
+def _games_before(click: Recognition, games: Sequence[Sequence[HeldResult]]) -> set[bytes]:
+    """Return the ids of the games that `click` does not cover. `games` are in their order.
+
+    The first game that the node attended after the click ends them. Clocks can be wrong, so time
+    decides only for the missed games before that one.
+    """
+    earlier = set(click.earlier)
+    for tables in games:
+        first = tables[0].summary
+        if all(held.source != Source.OWN for held in tables):
+            if first.time_ms < click.time_ms:
+                earlier.add(first.game)
+        elif first.time_ms and first.game not in earlier:  # A table without a block has no place.
+            break
+    return earlier
+
+
 class People:
     """The people of one group and their devices, as one node knows them."""
 
@@ -82,24 +99,20 @@ class People:
         """Assign the names in `results`, which are the group's own and counted results."""
         self._me, self._aliases = own_identity(results), dict(labels.aliases)
         games = games_of(results)
-        self._missed_ms = {
-            tables[0].summary.game: tables[0].summary.time_ms
-            for tables in games
-            if all(held.source != Source.OWN for held in tables)
-        }
-        clicks = [click for click in labels.recognitions if click.group == group]
-        self._recognized = {
-            (identity, name_key(name)): click
-            for click in reversed(clicks)
-            for identity, name in click.devices
-        }
-
         first_tables = [tables[0] for tables in games]  # A continued game keeps its first place.
         starts = GameOrder(first_tables, first_tables)
+        games = sorted(games, key=lambda tables: starts.place(tables[0].summary.game))
+        clicks = [(c, _games_before(c, games)) for c in labels.recognitions if c.group == group]
+        self._uncovered = {
+            (identity, name_key(name)): earlier
+            for click, earlier in reversed(clicks)
+            for identity, name in click.devices
+        }
+        """For each recognized key and name, the games that its first click does not cover."""
 
         def order(tables: Sequence[HeldResult]) -> tuple[int, bool, int]:
             first = tables[0].summary
-            clicks_before = sum(self._covers(click, first.game) for click in clicks)
+            clicks_before = sum(first.game not in earlier for _, earlier in clicks)
             return clicks_before, not first.time_ms, starts.place(first.game)
 
         self._owners: dict[str, bytes] = {}
@@ -108,10 +121,6 @@ class People:
                 name = self.name_of(player.identity, player.name, summary.game)
                 for taken in (name, self._aliases.get(player.identity, name)):
                     self._owners.setdefault(name_key(taken), player.identity)
-
-    def _covers(self, click: Recognition, game: bytes) -> bool:
-        is_older = game in self._missed_ms and self._missed_ms[game] < click.time_ms
-        return not (is_older or game in click.earlier)
 
     def has_name(self, name: str) -> bool:
         """Return True if somebody has played under `name`."""
@@ -124,9 +133,9 @@ class People:
         stacks follow this name, and the nodes must agree on them.
         """
         key = name_key(name)
-        click = self._recognized.get((identity, key))
+        uncovered = self._uncovered.get((identity, key))
         is_merged = name_key(self._aliases.get(identity, "")) == key
-        if identity == self._me or is_merged or (click and self._covers(click, game)):
+        if identity == self._me or is_merged or (uncovered is not None and game not in uncovered):
             return name
         for row in (name, f"{name} ({identity.hex()[:KEY_CHARS]})"):
             if self._owners.get(name_key(row), identity) == identity:

@@ -43,6 +43,11 @@ def test_resumed_game_is_the_latest_although_later_games_link_to_it() -> None:
     assert names([*map(held, results)]) == ["b", "c", "a"]
 
 
+def test_game_that_others_have_resumed_is_the_latest_for_a_node_that_stayed_away() -> None:
+    resumed = held(game("a", 3, "b", height=HEIGHT + 1), PEER)
+    assert names([resumed, held(game("b", 2, "a"))], [held(game("a", 1))]) == ["b", "a"]
+
+
 def test_table_without_a_block_is_not_the_latest_game() -> None:
     assert names([held(game("a", 5)), held(game("void", 0, "a", height=0))]) == ["void", "a"]
 
@@ -64,7 +69,8 @@ def test_no_claim_of_a_peer_reorders_the_games_that_the_node_attended(data: st.D
         held(game(name, data.draw(times), *data.draw(lies), height=data.draw(heights)), PEER)
         for name in "xyz"
     ]
-    later_block = held(game("a", data.draw(times), *data.draw(lies), height=99), PEER)
+    signed_ms = data.draw(st.integers(1, own[1].summary.time_ms))  # Later, it may be resumed.
+    later_block = held(game("a", signed_ms, *data.draw(lies), height=99), PEER)
     counted = data.draw(st.permutations([later_block, *own[1:], *claimed]))
     ordered = names(counted, own[:1])
     assert [name for name in ordered if name in "abc"] == ["a", "b", "c"]

@@ -57,6 +57,19 @@ def test_recognition_covers_only_later_games(store: ResultStore, tmp_path: Path)
     assert ginas(ResultStore(tmp_path, key_of("Ben"))) == {"Gina": 430, APART: -123}
 
 
+@pytest.mark.parametrize(("click_ms", "missed_ms"), [(1_500, 5), (10**12, 3_000)])
+def test_recognition_covers_a_later_missed_game_whatever_the_clocks_say(
+    store: ResultStore, click_ms: int, missed_ms: int
+) -> None:
+    store.recognize(GROUP, [(NEW, "Gina")], click_ms)
+    store.add(result_of("second", {"Gina/new": -9}, height=2), Source.OWN)
+    missed = result_of("third", {"Gina/new": 400}, height=3, founders=("Ben", "Cy"))
+    summary = replace(missed.summary, time_ms=missed_ms)
+    missed = replace(missed, summary=summary, follows=((key_of("second"), 2),))
+    store.add(missed, Source.VERIFIED, key_of("Cy"))
+    assert ginas(store) == {"Gina": 421}
+
+
 @pytest.mark.parametrize(("group", "name"), [(GROUP, "Cy"), (bytes(16), "Gina")])
 def test_recognition_covers_one_name_in_one_group(
     store: ResultStore, group: bytes, name: str
