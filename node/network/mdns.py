@@ -231,7 +231,7 @@ async def browse_tables() -> tuple[DiscoveredTable, ...]:
 
 async def browse_invites(group: bytes) -> list[Invite]:
     """Return the advertised invites to a group. Raises `OperatorError` as `browse_tables` does."""
-    invites = (table.invite for table in await browse_tables())
+    invites = dict.fromkeys(table.invite for table in await browse_tables())
     return [invite for invite in invites if invite and invite.group == group][:GROUP_INVITES_MAX]
 
 
@@ -241,14 +241,13 @@ def _browse() -> tuple[DiscoveredTable, ...]:
     if is_port_taken():
         raise OperatorError(Text("nearby_cannot_search", {"port": str(PORT)}))
     infos = asyncio.run(_collect_services())
-    # Anyone can copy a group's id, so an advertisement must not replace one that leads elsewhere.
-    found = (table for info in infos for table in _parse_service(info))
-    tables = {table.invite or table: table for table in found}
+    # Anyone can copy an invite, so only equal advertisements replace each other.
+    tables = dict.fromkeys(table for info in infos for table in _parse_service(info))
     if not tables and not multicast_works():
         raise OperatorError(
             f"a firewall on this computer blocks table discovery (multicast, UDP port {PORT})"
         )
-    return tuple(tables.values())
+    return tuple(tables)
 
 
 async def _collect_services() -> list["ServiceInfo"]:
@@ -327,14 +326,16 @@ def parse_advertisement(
 
     The invite's addresses in this computer's subnets come first.
     """
+    is_listed = bool(name or member)
     if (version := rules_version_of(invite)) and version != RULES_VERSION:
+        if not is_listed:
+            return
         # Another version may allow names that this one must not show.
         name, member = ("?" if validate_name("name", text) else text for text in (name, member))
         # Anyone nearby can claim a newer version, so that is no reason to recommend an update.
         text = Text("nearby_other_version", {"name": member})
         yield DiscoveredTable(name, member, None, version_text=text)
         return
-    is_listed = bool(name or member)
     if is_listed and (validate_name("table name", name) or validate_name("nickname", member)):
         return
     with suppress(OperatorError):

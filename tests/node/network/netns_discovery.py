@@ -158,6 +158,22 @@ async def malformed(nursery: trio.Nursery) -> None:
     assert await mdns.browse_tables() == (friday("10.9.0.1:7000"),)
 
 
+async def copy(nursery: trio.Nursery) -> None:
+    """A table's invite is also advertised without names, before and after the table itself."""
+    join_lan()
+    table = friday("10.9.0.2:7000")
+    records = []
+    for number, names in enumerate(({}, {"table": table.name, "member": table.member}, {})):
+        fields = {"invite": format_invite(table.require_invite()), **names}
+        text = ServiceInfo(SERVICE, SERVICE, properties=fields).text
+        records.append(record(name_of(b"%d" % number), TXT, text))
+    nursery.start_soon(announce, response(*records))
+    while not (found := await mdns.browse_tables()):
+        pass
+    assert mdns.distinct_games(found) == (table,)
+    assert await mdns.browse_invites(bytes(16)) == [table.invite]
+
+
 async def taken_port(nursery: trio.Nursery) -> None:
     """The host, the app's list and `doctor` name the port, and recover when it is free."""
     join_lan()
@@ -182,7 +198,7 @@ async def taken_port(nursery: trio.Nursery) -> None:
 
 
 async def main(case: str) -> None:
-    cases = search, networks, ipv6, crowd, malformed, taken_port
+    cases = search, networks, ipv6, crowd, malformed, copy, taken_port
     ip("link set lo up")
     with trio.fail_after(TIMEOUT_SECONDS):
         async with trio.open_nursery() as nursery:

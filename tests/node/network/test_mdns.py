@@ -10,8 +10,10 @@ from node.network.mdns import (
     DiscoveredTable,
     distinct_games,
     lan_address,
+    parse_advertisement,
     register_service,
 )
+from node.replica.genesis import RULES_VERSION
 from tests.namespaces import run_script
 from transport.base import Address
 
@@ -52,10 +54,16 @@ def test_list_is_limited_by_tables_and_other_versions_take_only_the_room_that_is
     assert names(TABLES_MAX + 1) == [str(table) for table in range(TABLES_MAX)]
 
 
+def test_nameless_advertisement_of_another_version_is_not_listed() -> None:
+    invite = f"bitcraps{RULES_VERSION + 1}:abc"
+    assert distinct_games(parse_advertisement(invite, "friday", "anna", "yes"))
+    assert not distinct_games(parse_advertisement(invite, "", "", "yes"))
+
+
 @pytest.mark.namespace
 @pytest.mark.needs("namespaces")
 @pytest.mark.slow
-@pytest.mark.parametrize("case", ["networks", "ipv6", "crowd", "malformed", "taken_port"])
+@pytest.mark.parametrize("case", ["networks", "ipv6", "crowd", "malformed", "copy", "taken_port"])
 def test_discovery_on_a_difficult_network(case: str) -> None:
     """`netns_discovery` describes each case."""
     assert run_script("tests.node.network.netns_discovery", case) == "passed\n"
