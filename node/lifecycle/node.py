@@ -363,7 +363,8 @@ class Node:
                     if self.options.unattended is None:  # A server deletes only its own games.
                         self._delete_empty_games()  # With Home, `games` does this.
                     return
-                if (lobby := load_lobby(self.data_dir)) and lobby.group == activity.group.id:
+                lobby = None if home.error else load_lobby(self.data_dir)  # A failure keeps it.
+                if lobby is not None and lobby.group == activity.group.id:
                     self._forget_lobby()
                 self.notices.clear()
                 self._enter(home)

@@ -7,7 +7,7 @@ import trio
 
 from node.group.roles.joiner import MOVING_SECONDS
 from node.network.invite import parse_invite
-from node.storage.config import DataDir
+from node.storage.config import DataDir, write_config
 from node.storage.keystore import Keys
 from node.web.state.patches import Json
 from tests.harness.ports import on_host_of
@@ -140,6 +140,20 @@ async def test_crash_just_after_the_start_does_not_reopen_the_lobby(apps: Apps) 
     anna.data_dir.stored_lobby.write_bytes(stored)
     await anna.start()
     await anna.wait_for_stage("table")
+
+
+async def test_invite_survives_a_start_at_which_the_lobby_cannot_open(apps: Apps) -> None:
+    anna = await apps.start("anna")
+    link = (await anna.open_lobby())["link"]
+    await anna.stop()
+    config = anna.data_dir.config.read_bytes()
+    write_config(anna.data_dir, "anna", "192.0.2.1:0")  # That network is not up yet.
+    await anna.start()
+    await anna.wait_for(lambda state: state["stage"] == "home" and state["error"])
+    anna.data_dir.config.write_bytes(config)
+    await restart(anna)
+    assert (await anna.call("app"))["stage"] != "home"
+    assert (await lobby_of(anna))["link"] == link
 
 
 async def test_damaged_lobby_file_leads_to_home(apps: Apps) -> None:
