@@ -22,8 +22,6 @@ _ROLL_IS_COMING = frozenset({
     ReceiptCode.TOO_EARLY, ReceiptCode.NO_DICE, ReceiptCode.VALIDATORS_CHANGING,
 })  # fmt: skip
 """The receipts of a `Roll` after which the player only has to wait."""
-_TERMINAL_HELP = "; `help bets` lists them"
-"""The parser's advice for an unknown bet, which a program cannot follow."""
 
 
 class RefusedError(OperatorError):
@@ -116,11 +114,11 @@ class Session:
     async def _parse(self, text: str) -> Play:
         await self._watcher.table()
         self._state()  # The view of a session that has ended would show another one.
-        match parse_line(text, self._table.view(self.number), self._table.rules):
+        match parse_line(text, self._table.view(self.number), self._table.rules, has_help=False):
             case Play() as play:
                 return play
             case Refused(reason):
-                raise RefusedError(reason.replace(_TERMINAL_HELP, ""))
+                raise RefusedError(reason)
             case _:
                 raise RefusedError(f"{text!r} is neither a bet nor a command that plays or votes")
 

@@ -195,8 +195,11 @@ def _too_long(line: str) -> Refused:
     return Refused(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
 
 
-def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
-    """Parse one line of player input, given the current state of the table."""
+def parse_line(line: str, view: TableView, rules: GameRules, *, has_help: bool = True) -> Command:
+    """Parse one line of player input, given the current state of the table.
+
+    Without `has_help`, the refusal of an unknown bet does not suggest the `help` command.
+    """
     if len(line) > LINE_CHARS_MAX:
         return _too_long(line)
     words, rules = line.lower().split(), view.current_rules(rules)
@@ -259,7 +262,7 @@ def parse_line(line: str, view: TableView, rules: GameRules) -> Command:
                 f"can't understand {' '.join(words)!r}: type `help {word}` to see how to use it"
             )
         case _:
-            return _parse_bet(words, view, rules)
+            return _parse_bet(words, view, rules, has_help=has_help)
 
 
 def refusal_text(
@@ -493,19 +496,20 @@ def _applicant_text(request: JoinRequestView) -> str:
     return " ".join(filter(None, facts))
 
 
-def _parse_bet(words: Sequence[str], view: TableView, rules: GameRules) -> Command:
+def _parse_bet(
+    words: Sequence[str], view: TableView, rules: GameRules, *, has_help: bool
+) -> Command:
     parsed = rules.parse_bet(words, view.board, view.own_bets)
     if isinstance(parsed, str):
-        return Refused(parsed + _hint(parsed, words, view, rules))
+        advice = "; `help bets` lists them" if has_help and parsed.endswith(" is not a bet") else ""
+        return Refused(parsed + advice + _hint(parsed, words, view, rules))
     return Play((place(view.session, parsed),))
 
 
 def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -> str:
     """Return a "did you mean" or example suffix for an unknown-bet error, else ""."""
     vocabulary = [*(form.split()[0] for form, _ in rules.bet_help), *COMMAND_NAMES]
-    unknown_word = next(
-        (word for word in words if error.startswith(f"{word!r} is not a bet; `help bets`")), None
-    )
+    unknown_word = next((word for word in words if error == f"{word!r} is not a bet"), None)
     if unknown_word is None or unknown_word in vocabulary:
         return ""
     board, bets = view.board, view.own_bets

@@ -263,7 +263,7 @@ class OneRollRules:
         }
         command = tokens[0] if tokens else ""
         if command not in syntax_by_command:
-            return f"{command!r} is not a bet; `help bets` lists them"
+            return f"{command!r} is not a bet"
         if len(tokens) == 1:
             return f"{command!r} needs an amount: type `{syntax_by_command[command]}`"
         chips = parse_amount(tokens[-1])

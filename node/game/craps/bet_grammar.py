@@ -156,8 +156,4 @@ def _unknown_word_message(word: str, bet: str, bets: Mapping[str, int]) -> str:
         return invalid_amount_message(word)
     if word in bets:
         return f"{bet!r} and {word!r} are two bets: type one per line"
-    return (
-        f"{word!r} doesn't go with {bet!r}"
-        if bet
-        else f"{word!r} is not a bet; `help bets` lists them"
-    )
+    return f"{word!r} doesn't go with {bet!r}" if bet else f"{word!r} is not a bet"

@@ -72,7 +72,7 @@ def parse_bet(rules: ParserRules, tokens: Sequence[str], board: Board, bets: Bet
     """
     normalized = normalize_tokens(tokens)
     if not normalized:
-        return f"{' '.join(tokens)!r} is not a bet; `help bets` lists them"
+        return f"{' '.join(tokens)!r} is not a bet"
     if normalized[0] == "press":
         return _parse_press(rules, normalized[1:], board, bets)
     phrase = parse_phrase(normalized, NUMBERS_NEEDED)

@@ -74,8 +74,8 @@ def test_odds_command_picks_the_odds_bet_that_matches_the_players_flat_bet() -> 
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("", "'' is not a bet; `help bets` lists them"),
-        ("passs 10", "'passs' is not a bet; `help bets` lists them"),
+        ("", "'' is not a bet"),
+        ("passs 10", "'passs' is not a bet"),
         ("pass -5", "'-5' is not a valid amount (use a whole number, 1 or more)"),
         ("pass 1.5", "'1.5' is not a valid amount (use a whole number, 1 or more)"),
         ("pass 1'5", '"1\'5" is not a valid amount (use a whole number, 1 or more)'),

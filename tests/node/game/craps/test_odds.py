@@ -215,7 +215,7 @@ def test_analyzer_follows_combined_bets_until_the_last_one_is_decided() -> None:
             "12 chips on place 5 will not pay in whole chips; make the total 10 or 15",
         ),
         (["pass:10", "odds:60"], "60 chips on odds: max odds on this flat bet are 30"),
-        (["dance:1"], "'dance' is not a bet; `help bets` lists them"),
+        (["dance:1"], "'dance' is not a bet"),
         (["come:70000"], "70,000 chips on come: the maximum is 2,000"),
         (
             ["pass:10", "odds 6:10"],

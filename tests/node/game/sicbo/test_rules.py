@@ -168,8 +168,8 @@ def test_name_of_each_bet_parses_back_to_that_bet() -> None:
 @pytest.mark.parametrize(
     ("line", "message"),
     [
-        ("", "'' is not a bet; `help bets` lists them"),
-        ("pass 10", "'pass' is not a bet; `help bets` lists them"),
+        ("", "'' is not a bet"),
+        ("pass 10", "'pass' is not a bet"),
         ("small", "'small' needs an amount: type `small CHIPS`"),
         (
             "small ten",
@@ -274,9 +274,7 @@ def test_invalid_sic_bo_options_return_an_error_message() -> None:
 def test_odd_and_even_bets_are_refused_when_the_option_disables_them() -> None:
     rules = make_rules(SicboParams(odd_even=0))
     assert refusal_message(KEYS["odd"], 5, rules=rules) == "sicbo has no bet 3/0"
-    assert (
-        rules.parse_bet(["even", "5"], BOARD, {}) == "'even' is not a bet; `help bets` lists them"
-    )
+    assert rules.parse_bet(["even", "5"], BOARD, {}) == "'even' is not a bet"
     assert refusal_message(KEYS["big"], 5, rules=rules) is None
 
 
