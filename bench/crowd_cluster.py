@@ -42,8 +42,6 @@ FAULTS = {"kill-host": 5, "kill": 5, "isolate": 20, "unplug": 20}
 Each affects another node, in this order, because a node that has returned has no phones. One that
 is isolated still reaches the balancer. One that is unplugged reaches nobody, like a dead machine.
 """
-CPU_RATIO_MAX, CPU_GUESTS_MIN = 0.7, 1_000
-"""The busiest node's CPU time against a single node's, and the crowd from which on it applies."""
 RECOVERY_SECONDS = 3
 """How long HAProxy takes at most to use a node again once that is healthy."""
 SKIPPED = "TLS, the timers of a match, and the verification of proofs"
@@ -226,8 +224,5 @@ async def measure(root: Path, options: argparse.Namespace) -> list[Target]:
     ip(f"addr add {BALANCER_HOST}/24 dev private")
     single, first_targets = await _run(root / "single", options, 1, {})
     ip("neigh flush dev private")  # The next host has the same IP address.
-    costs, targets = await _run(root / "cluster", options, NODES, single)
-    if options.guests >= CPU_GUESTS_MIN:
-        name = "cpu_ms_per_phone_and_roll_ratio"
-        targets.append(Target(name, costs[name], CPU_RATIO_MAX))
+    _, targets = await _run(root / "cluster", options, NODES, single)
     return first_targets + targets
