@@ -210,7 +210,8 @@ growth: $(VENV)/.dev
 # A benchmark fails if it misses a target. Some targets are times, so use an idle machine.
 bench: programs
 	$(BIN)/python -m bench.commit --clients 1 --rate 5 --runs 5
-	$(BIN)/python -m bench.commit --clients 256 --open --peer pysyncobj --against HEAD
+	$(BIN)/python -m bench.commit --clients 256 --open --against HEAD
+	$(BIN)/python -m bench.commit --peers --workload repeated --clients 1 256 2048 --seconds 2 --runs 3
 	$(BIN)/python -m bench.runtime --json
 	$(BIN)/python -m bench.startup
 	$(BIN)/python -m bench.server

@@ -45,6 +45,32 @@ class Clients(Generic[Operation]):
         for source in self._sources:
             self._keep_sending(source)
 
+    def run_blocking(
+        self,
+        step: Callable[[], object],
+        cpu_so_far: Callable[[], float],
+        warm_s: float,
+        seconds: float,
+    ) -> float:
+        """Run closed-loop load for one window, without trio. Return the CPU seconds in the window.
+
+        Args:
+            step: Lets the system work for a moment. It is called until the window ends.
+            cpu_so_far: Returns the CPU seconds that the system has used.
+            warm_s: How long the load runs before the window.
+            seconds: The length of the window.
+        """
+        start_ns = time.perf_counter_ns() + int(warm_s * 1e9)
+        end_ns = start_ns + int(seconds * 1e9)
+        self.start((start_ns, end_ns))
+        while time.perf_counter_ns() < start_ns:
+            step()
+        cpu_before_s = cpu_so_far()
+        while time.perf_counter_ns() < end_ns:
+            step()
+        self.stop()
+        return cpu_so_far() - cpu_before_s
+
     async def run_open_loop(self, window_ns: tuple[int, int], per_s: float) -> None:
         """Submit `per_s` operations per second until stopped, without waiting for results.
 
@@ -93,6 +119,16 @@ class Clients(Generic[Operation]):
     def results(self) -> dict[str, object]:
         """Return the latencies and the refusal count of these clients, for `merge_results`."""
         return {"latencies_us": self.latencies_us, "refused": self.refused}
+
+
+def distribute_clients(clients: int, nodes: int) -> list[int]:
+    """Return the number of clients at each node, distributed as evenly as possible."""
+    return [clients // nodes + (i < clients % nodes) for i in range(nodes)]
+
+
+def total(results: Sequence[Mapping[str, Any]], name: str) -> float:
+    """Return the sum of one field over the results of all nodes."""
+    return sum(float(node[name]) for node in results)
 
 
 def merge_results(results: Sequence[Mapping[str, Any]], seconds: float) -> dict[str, float]:

@@ -1,4 +1,4 @@
-"""Benchmark commit throughput and latency, optionally against PySyncObj or an older commit.
+"""Benchmark commit throughput and latency, optionally against other systems or an older commit.
 
 Clients are spread evenly over the nodes, and each has one operation in flight. A client makes,
 raises and takes down bets (see `commit_workloads`), in one of 16 sessions at which all players are
@@ -6,19 +6,18 @@ seated. No dice are rolled: `bench.footprint` measures rolls. An operation is co
 finalized at the client's node, and a refused one does not count. Each node is a separate process
 with its own store, connected over loopback, and every commit is synced to disk.
 
-PySyncObj replicates unsigned 100-byte operations in memory among trusted nodes. It is the usual
-choice in Python, but gives weaker guarantees.
+`commit_peers` describes the other systems.
 
 Results are medians over the runs. Nodes and clients share the machine's cores. On a machine with
 other load, many short runs give a better comparison than a few long ones.
 """
 
 import argparse
-import importlib.util
 import json
 import math
 import shutil
 import subprocess
+import sys
 import tempfile
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
@@ -27,28 +26,21 @@ from pathlib import Path
 from typing import Any
 
 from bench import print_interpreter
-from bench.clients import merge_results
+from bench.clients import distribute_clients, merge_results, total
+from bench.commit_peers import PEERS, Load, Peer
 from bench.commit_workloads import WORKLOADS
 from bench.measures import medians, probe_fsync_ms, probe_verify_per_s, rounded
 from bench.processes import ROOT, Processes, free_ports, run_workers
 from bench.targets import Target, exit_if_missed
 
 LOAD_GENERATOR = ("bench/clients.py", "bench/commit_load.py", "bench/commit_workloads.py")
-PYSYNCOBJ_NODES = 3
-PYSYNCOBJ_VARIANTS: dict[str, dict[str, object]] = {
-    "defaults": {},
-    "unbatched, 1 ms ticks": {"appendEntriesUseBatch": False, "autoTickPeriod": 0.001},
-    "batched every 2 ms": {"appendEntriesPeriod": 0.002, "autoTickPeriod": 0.001},
-}
-"""PySyncObj configurations to measure.
-
-The defaults wait 100 ms for a batch. The other two are its fastest for few and for many clients.
-"""
 OPEN_LOOP_FRACTIONS = {"half": 0.5, "nine_tenths": 0.9}
 """Open-loop rates to measure, as fractions of the closed-loop throughput."""
 SUMMARY_FIELDS = ("ops_per_s", "p50_ms", "p99_ms")
 WARMUP_SECONDS = 1.0
 """Load runs this long before each measurement, so that links, caches and batches are stable."""
+PEER_TARGET_OPTIONS = {"nodes": 4, "workload": "repeated"}
+"""The options to which `Peer.ratios_min` applies."""
 SINGLE_BETS = {"nodes": 4, "clients": 1, "rate": 5}
 """The options with which each bet gets its own block. `BET_COSTS_MAX` applies only to them."""
 BET_COSTS_MAX = {"frames_per_op": 32, "commits_per_op": 13, "signatures_per_op": 32}
@@ -57,11 +49,6 @@ BET_COSTS_MAX = {"frames_per_op": 32, "commits_per_op": 13, "signatures_per_op":
 They need about 30, 12 and 30. A node syncs for its two votes and for the final block, and a busy
 node combines some of these. One more of a kind at each idle node exceeds its limit.
 """
-
-
-def distribute_clients(clients: int, nodes: int) -> list[int]:
-    """Return the number of clients at each node, distributed as evenly as possible."""
-    return [clients // nodes + (i < clients % nodes) for i in range(nodes)]
 
 
 def check_out(commit: str, directory: Path) -> Path:
@@ -126,44 +113,32 @@ def measure_table(
         result |= {f"{name}_{field}": open_loop[field] for field in SUMMARY_FIELDS}
     operations = result.pop("operations")
     return result | {
-        "cpu_s_per_1000": _sum(node_results, "cpu_s") * 1000 / operations,
-        "frames_per_op": _sum(node_results, "frames") / operations,
-        "commits_per_op": _sum(node_results, "commits") / operations,
-        "signatures_per_op": (_sum(node_results, "signed") + _sum(node_results, "verified"))
+        "cpu_s_per_1000": total(node_results, "cpu_s") * 1000 / operations,
+        "frames_per_op": total(node_results, "frames") / operations,
+        "commits_per_op": total(node_results, "commits") / operations,
+        "signatures_per_op": (total(node_results, "signed") + total(node_results, "verified"))
         / operations,
-        "signed_per_op": _sum(node_results, "signed") / operations,
-        "verified_per_op": _sum(node_results, "verified") / operations,
+        "signed_per_op": total(node_results, "signed") / operations,
+        "verified_per_op": total(node_results, "verified") / operations,
         "blocks_per_s": node_results[0]["blocks"] / seconds,
         "ed25519_verify_per_s": probe_verify_per_s(),
         "fsync_ms_p50": probe_fsync_ms(directory),
     }
 
 
-def measure_pysyncobj(options: dict[str, object], clients: int, seconds: float) -> dict[str, float]:
-    """Measure one run of PySyncObj, with one process per node."""
-    addresses = [f"127.0.0.1:{port}" for port in free_ports(PYSYNCOBJ_NODES)]
-    configurations = [
-        {
-            "me": me,
-            "others": [address for address in addresses if address != me],
-            "clients": count,
-            "options": options,
-        }
-        for me, count in zip(addresses, distribute_clients(clients, PYSYNCOBJ_NODES), strict=True)
-    ]
-    with run_workers("bench.pysyncobj_node", configurations) as processes:
-        node_results = processes.phase("run", warm_s=WARMUP_SECONDS, seconds=seconds)
-    result = merge_results(node_results, seconds)
-    operations = max(1, result.pop("operations"))
-    return result | {"cpu_s_per_1000": _sum(node_results, "cpu_s") * 1000 / operations}
+def find_installed(peers: Sequence[Peer]) -> list[Peer]:
+    """Return the peers that can run here, and name each other one on standard error."""
+    installed = []
+    for peer in peers:
+        if remedy := peer.missing():
+            print(f"skipped {peer.name}: {remedy}", file=sys.stderr)
+        else:
+            installed.append(peer)
+    return installed
 
 
-def _sum(node_results: Sequence[dict[str, Any]], name: str) -> float:
-    return sum(float(node[name]) for node in node_results)
-
-
-def measure(arguments: argparse.Namespace) -> dict[str, Any]:
-    """Run the measurements selected by `arguments` and return the JSON result."""
+def measure(arguments: argparse.Namespace, clients: int, peers: Sequence[Peer]) -> dict[str, Any]:
+    """Measure all systems alternately with this number of clients, and return the JSON result."""
     runs: dict[str, list[dict[str, float]]] = defaultdict(list)
     with ExitStack() as cleanup:
         temporary = tempfile.TemporaryDirectory(prefix="bitcraps-bench-", dir=arguments.dir)
@@ -175,7 +150,7 @@ def measure(arguments: argparse.Namespace) -> dict[str, Any]:
             name: cleanup.enter_context(
                 running_table(
                     arguments.nodes,
-                    arguments.clients,
+                    clients,
                     arguments.workload,
                     directory / name,
                     checkout,
@@ -193,38 +168,52 @@ def measure(arguments: argparse.Namespace) -> dict[str, Any]:
                     per_s=arguments.rate or 0,
                 )
                 runs[name].append(metrics)
-            for name, options in PYSYNCOBJ_VARIANTS.items() if arguments.peer else ():
-                runs[name].append(measure_pysyncobj(options, arguments.clients, arguments.seconds))
+            for peer in peers:
+                with tempfile.TemporaryDirectory(dir=directory) as folder:
+                    load = Load(
+                        nodes=arguments.nodes,
+                        clients=clients,
+                        workload=arguments.workload,
+                        warm_s=WARMUP_SECONDS,
+                        seconds=arguments.seconds,
+                        folder=Path(folder),
+                    )
+                    runs[peer.name].append(peer.measure(load))
     result: dict[str, object] = {
         "benchmark": "commit",
         "nodes": arguments.nodes,
-        "clients": arguments.clients,
+        "clients": clients,
         "workload": arguments.workload,
         "seconds": arguments.seconds,
         "runs": arguments.runs,
         **rounded(medians(runs["now"])),
+        "peers": {peer.name: rounded(medians(runs[peer.name])) for peer in peers},
     }
     if arguments.against:
         result["against"] = {"commit": arguments.against, **rounded(medians(runs["before"]))}
-    if arguments.peer:
-        result["peers"] = [
-            {
-                "peer": "pysyncobj",
-                "variant": name,
-                "nodes": PYSYNCOBJ_NODES,
-                **rounded(medians(runs[name])),
-            }
-            for name in PYSYNCOBJ_VARIANTS
-        ]
     return result
 
 
+def rate_ratio(result: dict[str, Any], peer_name: str) -> float:
+    """Return our rate as a multiple of a peer's."""
+    return float(result["ops_per_s"] / result["peers"][peer_name]["ops_per_s"])
+
+
 def find_targets(arguments: argparse.Namespace, result: dict[str, Any]) -> list[Target]:
-    """Return the targets of a run. They limit counts, because times vary too much between runs."""
+    """Return the targets of a result: counts and ratios, because times depend on the machine."""
+    clients = result["clients"]
+    options = vars(arguments) | {"clients": clients}
     limits = {"refused": 0}
-    if all(getattr(arguments, name) == value for name, value in SINGLE_BETS.items()):
+    if SINGLE_BETS.items() <= options.items():
         limits |= BET_COSTS_MAX
-    return [Target(name, result[name], limit) for name, limit in limits.items()]
+    targets = [Target(name, result[name], limit) for name, limit in limits.items()]
+    for peer in (peer for peer in PEERS if peer.name in result["peers"]):
+        subject = f"{peer.name} ({clients} clients)"
+        targets.append(Target(f"refused by {subject}", result["peers"][peer.name]["refused"], 0))
+        if PEER_TARGET_OPTIONS.items() <= options.items() and clients in peer.ratios_min:
+            ratio, minimum = rate_ratio(result, peer.name), peer.ratios_min[clients]
+            targets.append(Target(f"our rate against {subject}", ratio, minimum=minimum))
+    return targets
 
 
 def format_results(result: dict[str, Any]) -> str:
@@ -238,17 +227,24 @@ def format_results(result: dict[str, Any]) -> str:
     if before := result.get("against"):
         lines += _format_rows(f"commit {before['commit']}", before)
         lines.append(_format_ratios(f"ratio to commit {before['commit']}", result, before))
-    if peers := result.get("peers"):
-        for peer in peers:
-            lines += _format_rows(f"PySyncObj, {peer['nodes']} nodes, {peer['variant']}", peer)
-        best = max(peers, key=lambda peer: peer["ops_per_s"])
-        lines.append(_format_ratios("ratio to the fastest PySyncObj", result, best))
+    for name, peer in result["peers"].items():
+        lines += _format_rows(name, peer)
     lines += [
         f"refused {result['refused']:g}; per operation: {result['frames_per_op']:.4g} frames, "
         f"{result['commits_per_op']:.4g} syncs, {result['signatures_per_op']:.4g} signatures",
         f"this machine: fsync {result['fsync_ms_p50']:.2f} ms, "
         f"{result['ed25519_verify_per_s']:,.0f} Ed25519 verifications/s",
     ]
+    return "\n".join(lines)
+
+
+def format_peer_ratios(results: Sequence[dict[str, Any]]) -> str:
+    """Format our rate as a multiple of each peer's, with a column for each number of clients."""
+    heading = "".join(f"{result['clients']:>10,}" for result in results)
+    lines = [f"{'our rate against each peer, by clients':44}{heading}"]
+    for name in results[0]["peers"]:
+        ratios = "".join(f"{rate_ratio(result, name):>10.2f}" for result in results)
+        lines.append(f"{name:44}{ratios}")
     return "\n".join(lines)
 
 
@@ -287,7 +283,11 @@ def parse_arguments(options: Sequence[str] | None = None) -> argparse.Namespace:
     positive_int, positive_float = _positive(int), _positive(float)
     parser.add_argument("--nodes", type=positive_int, default=4, help="number of nodes")
     parser.add_argument(
-        "--clients", type=positive_int, default=256, help="number of operations in flight"
+        "--clients",
+        type=positive_int,
+        nargs="+",
+        default=[256],
+        help="numbers of operations in flight, each measured by itself",
     )
     parser.add_argument("--workload", choices=WORKLOADS, default="varied", help="the clients' bets")
     parser.add_argument(
@@ -305,14 +305,12 @@ def parse_arguments(options: Sequence[str] | None = None) -> argparse.Namespace:
         "--rate", type=positive_float, help="submit this many operations per second"
     )
     parser.add_argument("--against", metavar="COMMIT", help="alternate with runs of this commit")
-    parser.add_argument("--peer", choices=("pysyncobj",), help="also measure this library")
+    parser.add_argument("--peers", action="store_true", help="also measure PySyncObj and etcd")
     parser.add_argument("--dir", help="directory for the stores; use a real disk")
-    parser.add_argument("--json", action="store_true", help="print one JSON object")
+    parser.add_argument("--json", action="store_true", help="print a JSON list of the results")
     arguments = parser.parse_args(options)
-    if arguments.rate and arguments.peer:
-        parser.error("--peer supports only closed-loop load: omit --rate or --peer")
-    if arguments.peer and importlib.util.find_spec(arguments.peer) is None:
-        parser.error(f"{arguments.peer} is not installed: `make check` installs it")
+    if arguments.rate and arguments.peers:
+        parser.error("--peers supports only closed-loop load: omit --rate or --peers")
     if arguments.dir and not Path(arguments.dir).is_dir():
         parser.error(f"{arguments.dir} is not a directory")
     return arguments
@@ -321,9 +319,17 @@ def parse_arguments(options: Sequence[str] | None = None) -> argparse.Namespace:
 def main() -> None:
     """Run the benchmark from the command line."""
     arguments = parse_arguments()
-    result = measure(arguments)
-    print(json.dumps(result, indent=2) if arguments.json else format_results(result))
-    exit_if_missed(*find_targets(arguments, result))
+    peers = find_installed(PEERS) if arguments.peers else []
+    results = []
+    for clients in arguments.clients:
+        results.append(measure(arguments, clients, peers))
+        if not arguments.json:
+            print(format_results(results[-1]), end="\n\n", flush=True)
+    if arguments.json:
+        print(json.dumps(results, indent=2))
+    elif peers:
+        print(format_peer_ratios(results))
+    exit_if_missed(*(target for result in results for target in find_targets(arguments, result)))
 
 
 if __name__ == "__main__":

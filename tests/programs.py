@@ -24,7 +24,10 @@ BIOME = Path(__file__).parent.parent / "node_modules/.bin/biome"
 UNICODE_DATA = Path("/usr/share/unicode")
 BARE_PACKAGES = frozenset({"firefox-esr", "prometheus", "webkit2gtk-driver", "xvfb"})
 """Installed without what they recommend: services, a desktop, and fonts that alter the page."""
-SERVICES = frozenset({*SERVER_PACKAGES.values(), "prometheus"})
+SERVICES = {name: name for name in (*SERVER_PACKAGES.values(), "prometheus")} | {
+    "etcd-server": "etcd"
+}
+"""The systemd service of each package that has one."""
 
 
 @dataclass(frozen=True)
@@ -86,6 +89,7 @@ REQUIREMENTS = {
         "mosquitto, nats-server, nginx, Caddy, HAProxy and coturn", SERVER_PACKAGES
     ),
     "tinyproxy": Requirement("tinyproxy", {"tinyproxy": "tinyproxy-bin"}),
+    "etcd": Requirement("etcd", {"etcd": "etcd-server"}),
     "promtool": Requirement("promtool", {"promtool": "prometheus"}),
     "dnsmasq": Requirement("dnsmasq", {"dnsmasq": "dnsmasq-base"}),
     "strace": Requirement(
@@ -145,7 +149,7 @@ def install(packages: Sequence[str]) -> bool:
     if not shutil.which("apt-get") or not os.access("/var/lib/dpkg", os.W_OK):
         return False
     # The tests start their own servers. The packages would also start them at every boot.
-    services = [package for package in packages if package in SERVICES]
+    services = [SERVICES[package] for package in packages if package in SERVICES]
     if services and Path("/run/systemd/system").exists():
         subprocess.run(["systemctl", "--quiet", "mask", *services], check=True)
     print(f"Installing {', '.join(packages)}", flush=True)

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from bench import latency
-from bench.clients import merge_results
-from bench.commit import distribute_clients, find_targets, main, parse_arguments
+from bench.clients import distribute_clients, merge_results
+from bench.commit import find_targets, main, parse_arguments
 from bench.commit_node import SESSIONS
 from bench.commit_workloads import VARIED_BETS, WORKLOADS
 from bench.measures import medians, probe_fsync_ms, quantile
@@ -96,9 +96,10 @@ def test_benchmark_exits_only_beyond_a_target_and_names_each_miss() -> None:
 
 def test_commit_benchmark_limits_the_costs_only_of_single_bets() -> None:
     costs = {"refused": 0, "frames_per_op": 34, "commits_per_op": 12, "signatures_per_op": 30}
-    exit_if_missed(*find_targets(parse_arguments([]), costs))
+    result = {"clients": 1, "peers": {}, **costs}
+    exit_if_missed(*find_targets(parse_arguments([]), result))
     with pytest.raises(SystemExit, match=r"^missed a target: frames_per_op is 34, .* 32$"):
-        exit_if_missed(*find_targets(parse_arguments(["--clients=1", "--rate=5"]), costs))
+        exit_if_missed(*find_targets(parse_arguments(["--clients=1", "--rate=5"]), result))
 
 
 @pytest.mark.simulation
