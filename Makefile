@@ -216,6 +216,7 @@ bench: programs
 	$(BIN)/python -m bench.startup
 	$(BIN)/python -m bench.server
 	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
+	$(BIN)/python -m bench.agreement --followers 48 --shared-mbit 50
 	$(BIN)/python -m bench.messages --json
 	$(BIN)/python -m bench.game --json
 	$(BIN)/python -m bench.crowd --guests 64 --computers 2 --rolls 3

@@ -11,15 +11,25 @@ is signed once and verified by every other node.
 
 A second measurement gives the CPU time per block of a node that starts with an empty disk and
 catches up.
+
+With `--followers` or `--shared-mbit`, the benchmark measures traffic and simulated time instead,
+which do not depend on the machine. Links take 10 ms, and each node has netsim's processor at speed
+1. It counts the bytes that all nodes send for one bet at an idle table. Then every computer taps
+once within 7 s, which is three times for a roll of 20 s, and waits until its tap is final.
 """
 
 import argparse
+import functools
 import gc
 import json
+import random
 import time
 from collections.abc import Callable, Sequence
-from statistics import fmean
+from statistics import fmean, median
 from typing import Any
+
+from msgspec.structs import replace
+from typing_extensions import override
 
 from bench import print_interpreter
 from bench.measures import rounded
@@ -29,17 +39,20 @@ from consensus.crypto.signing import SigningKey, verify
 from consensus.encoding import digest
 from consensus.protocol.effects import Now
 from consensus.protocol.messages import FrameType
-from consensus.protocol.validators import quorum
+from consensus.protocol.validators import VALIDATORS_MAX, quorum
 from consensus.vss.keys import BoxKey
 from netsim.model.distributions import DurationDistribution
 from netsim.model.host import Disk
-from netsim.model.network_model import Links
+from netsim.model.network_model import Links, NetworkModel
+from netsim.model.processor import Processor
 from node.__main__ import GC_THRESHOLDS
-from node.game.operations import CreateSession, Operation, Ready, Sit
+from node.game.craps.bets import CrapsBet
+from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Sit
 from node.game.registry import CRAPS
 from node.replica.effects import PeerId, StateSyncCompleted, Submission, SubmissionResult
 from node.replica.key_ring import EpochKeys
 from node.replica.membership import new_member
+from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica, Setup
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of
@@ -60,6 +73,22 @@ PROBES = 2_000
 """The signatures that are timed, spread over the blocks, because a machine's speed varies."""
 PROBE_MESSAGE = bytes(150)
 """Approximately the size of a vote's signed payload."""
+WIFI_LINKS = Links(latency=DurationDistribution("10ms"), stream=True)
+BYTES_PER_MBIT = 125_000
+BETS = 4
+PAUSE_MS = 1_000
+"""Time after a bet in which the traffic still counts for that bet."""
+TAP_WINDOW_MS = 7_000
+TAP_WAIT_MS_MAX = 20_000
+"""A tap that is not final after this time counts with this time."""
+COMPUTERS_MAX = 256
+"""`make_keys` has no more keys."""
+TARGET_TABLE = (16, 48)
+"""The validators and followers to which `BET_BYTES_MAX` and `TAP_MS_MAX` apply."""
+BET_BYTES_MAX = 700_000
+TAP_MS_MAX = 500
+"""Limit of the median tap, on a shared channel of `TARGET_MBIT`."""
+TARGET_MBIT = 50
 
 
 class TimedReplica:
@@ -124,12 +153,15 @@ class TimedReplica:
 class SimulatedTable:
     """Simulated table of `n` validators, of which the first `PLAYERS` submit operations."""
 
-    def __init__(self, n: int, up: int) -> None:
-        """Start the first `up` nodes, create a game session and seat the players."""
+    def __init__(self, n: int, up: int, model: NetworkModel | None = None) -> None:
+        """Start the first `up` nodes, create a game session and seat the players.
+
+        Without a `model`, the network has `LINKS`.
+        """
         self.keys = make_keys(n)
         self.serves_states = True
         self.nodes: dict[int, TimedReplica] = {}
-        self.network = ScriptedNetwork(1, n, self._boot, links=LINKS)
+        self.network = ScriptedNetwork(1, n, self._boot, links=LINKS, model=model)
         for index in range(up):
             self.network.boot(index)
         self.submit_and_wait(0, CreateSession(CRAPS))
@@ -196,6 +228,81 @@ class SimulatedTable:
     def cpu_ns(self) -> int:
         """Return the total CPU time of all replicas so far."""
         return sum(node.cpu_ns for node in self.nodes.values())
+
+
+class TableWithFollowers(SimulatedTable):
+    """Simulated table at which work takes simulated time, and not all computers vote."""
+
+    def __init__(self, validators: int, followers: int, shared_mbit: int = 0) -> None:
+        """Start all nodes, and wait until the dice are dealt and the table is idle.
+
+        Unless `shared_mbit` is 0, all frames share one channel of that many Mbit/s.
+        """
+        n, rate = validators + followers, shared_mbit * BYTES_PER_MBIT
+        self._validators = validators
+        self._verify = functools.cache(verify)  # This saves real time only.
+        self._processors = [Processor(1) for _ in range(n)]
+        model = NetworkModel(n, random.Random(1), links=WIFI_LINKS, channel_rate=rate)
+        super().__init__(n, up=n, model=model)
+        self.submit_and_wait(0, PlaceBet(0, CrapsBet.PASS, 0, 10))
+        self.run_until(self._is_dealt_and_idle)
+        self.network.run(self.network.now_ms + PAUSE_MS)
+
+    def _is_dealt_and_idle(self) -> bool:
+        return all(
+            node.replica.final.beacon.can_close() and not node.replica.coordinator.is_active
+            for node in self.nodes.values()
+        )
+
+    @override
+    def _boot(self, index: int, disk: Disk) -> TimedReplica:
+        node = super()._boot(index, disk)
+        processor = self.network.hosts[index].processor = self._processors[index]
+        processor.run(node.replica)
+        return node
+
+    @override
+    def setup(self, keys: Keys) -> Setup:
+        """Return the startup configuration of the node that owns `keys`."""
+        setup = super().setup(keys)
+        voters, others = setup.members[: self._validators], setup.members[self._validators :]
+        return replace(
+            setup,
+            members=(*voters, *(replace(member, wants_vote=0) for member in others)),
+            validator_slots=tuple(range(self._validators)),
+            verify=self._verify,
+            stopwatch=Stopwatch(self._processors[self.keys.index(keys)].read_ns),
+        )
+
+    def bytes_per_bet(self) -> float:
+        """Return the mean bytes that all nodes together send for a bet, without link headers."""
+        before = self.network.counts.bytes
+        for _ in range(BETS):
+            self.submit_and_wait(0, PlaceBet(0, CrapsBet.FIELD, 0, 5))
+            self.network.run(self.network.now_ms + PAUSE_MS)
+        return (self.network.counts.bytes - before) / BETS
+
+    def seat_everybody(self) -> None:
+        """Seat the players of all further computers, one after the other."""
+        for player in range(PLAYERS, len(self.nodes)):
+            self.submit_and_wait(player, Sit(0))
+        self.run_until(self._is_dealt_and_idle)
+        self.network.run(self.network.now_ms + PAUSE_MS)
+
+    def tap_waits_ms(self) -> list[int]:
+        """Let each seated player tap once in `TAP_WINDOW_MS`, and return how long each waits."""
+        network, waits = self.network, []
+        tapped_ms = {
+            player: network.now_ms + network.rng.randrange(TAP_WINDOW_MS) for player in self.nodes
+        }
+        for player, at_ms in tapped_ms.items():
+            network.at(at_ms, functools.partial(self.submit, player, Ready(0)))
+        while tapped_ms:
+            network.run(network.now_ms + 1)
+            for player, at_ms in list(tapped_ms.items()):
+                if self.nodes[player].answers or network.now_ms - at_ms >= TAP_WAIT_MS_MAX:
+                    waits.append(network.now_ms - tapped_ms.pop(player))
+        return waits
 
 
 def probe_ed25519_ns(count: int) -> tuple[float, float]:
@@ -282,6 +389,44 @@ def measure(sizes: Sequence[int]) -> dict[str, Any]:
     }
 
 
+def measure_traffic(validators: int, followers: int, shared_mbit: int) -> dict[str, float]:
+    """Measure the bytes of a bet, and the simulated time of a tap while everybody plays."""
+    table = TableWithFollowers(validators, followers, shared_mbit)
+    bet_bytes = table.bytes_per_bet()
+    table.seat_everybody()
+    waits_ms = table.tap_waits_ms()
+    return {
+        "validators": validators,
+        "followers": followers,
+        "shared_mbit": shared_mbit,
+        "bytes_per_bet": bet_bytes,
+        "median_tap_ms": median(waits_ms),
+        "slowest_tap_ms": max(waits_ms),
+    }
+
+
+def format_traffic(rows: Sequence[dict[str, float]]) -> str:
+    """Format the results of `measure_traffic` as a text table."""
+    lines = [f"{'validators':>10}{'followers':>11}{'KB/bet':>8}{'tap ms':>8}{'slowest':>9}"]
+    lines += [
+        f"{row['validators']:>10}{row['followers']:>11}{row['bytes_per_bet'] / 1000:>8.0f}"
+        f"{row['median_tap_ms']:>8.0f}{row['slowest_tap_ms']:>9}"
+        for row in rows
+    ]
+    return "\n".join(lines)
+
+
+def traffic_targets(rows: Sequence[dict[str, float]]) -> list[Target]:
+    """Return the targets that apply to these results of `measure_traffic`."""
+    targets = []
+    for row in rows:
+        if (row["validators"], row["followers"]) == TARGET_TABLE:
+            targets.append(Target("a bet in bytes", row["bytes_per_bet"], BET_BYTES_MAX))
+            if row["shared_mbit"] == TARGET_MBIT:
+                targets.append(Target("the median tap in ms", row["median_tap_ms"], TAP_MS_MAX))
+    return targets
+
+
 def format_results(result: dict[str, Any]) -> str:
     """Format the results as a text table."""
     lines = [
@@ -304,20 +449,60 @@ def format_results(result: dict[str, Any]) -> str:
     return "\n".join(lines)
 
 
-def main() -> None:
-    """Run the benchmark from the command line."""
+def parse_arguments(options: Sequence[str] | None = None) -> argparse.Namespace:
+    """Parse `options`, by default those of the command line. Exits if one is invalid."""
     parser = argparse.ArgumentParser(
-        prog="python -m bench.agreement", description="Measure the CPU cost of consensus."
+        prog="python -m bench.agreement",
+        description="Measure the CPU cost of consensus, or its traffic.",
     )
     parser.add_argument(
-        "--validators",
+        "--validators", type=int, nargs="+", help="validator counts, each 4 or more"
+    )
+    parser.add_argument(
+        "--followers",
         type=int,
         nargs="+",
-        default=list(BLOCKS),
-        help="validator counts, each 4 or more",
+        help="measure traffic, with these numbers of computers that do not vote",
+    )
+    parser.add_argument(
+        "--shared-mbit",
+        type=int,
+        default=0,
+        help="measure traffic, on one channel of this many Mbit/s that all computers share",
     )
     parser.add_argument("--json", action="store_true", help="print one JSON object")
-    arguments = parser.parse_args()
+    arguments = parser.parse_args(options)
+    if arguments.shared_mbit < 0:
+        parser.error(f"--shared-mbit is {arguments.shared_mbit}, but must not be negative")
+    if arguments.shared_mbit and not arguments.followers:
+        arguments.followers = [0]
+    if not arguments.validators:
+        arguments.validators = [TARGET_TABLE[0]] if arguments.followers else list(BLOCKS)
+    for validators in arguments.validators:
+        if not 4 <= validators <= VALIDATORS_MAX:
+            parser.error(f"--validators is {validators}, but must be from 4 to {VALIDATORS_MAX}")
+    most = COMPUTERS_MAX - max(arguments.validators)
+    for followers in arguments.followers or ():
+        if not 0 <= followers <= most:
+            parser.error(f"--followers is {followers}, but must be from 0 to {most}")
+    return arguments
+
+
+def report_traffic(arguments: argparse.Namespace) -> None:
+    """Measure and print the traffic of each table that `arguments` name, and check the targets."""
+    gc.set_threshold(*GC_THRESHOLDS)
+    rows = [
+        measure_traffic(validators, followers, arguments.shared_mbit)
+        for validators in arguments.validators
+        for followers in arguments.followers
+    ]
+    result = {"benchmark": "agreement", "traffic": rows}
+    print(json.dumps(result, indent=2) if arguments.json else format_traffic(rows))
+    exit_if_missed(*traffic_targets(rows))
+
+
+def report_cpu_time(arguments: argparse.Namespace) -> None:
+    """Measure and print the CPU time of each table that `arguments` name, and check the targets."""
     result = measure(arguments.validators)
     print(json.dumps(result, indent=2) if arguments.json else format_results(result))
     targets = [
@@ -326,6 +511,15 @@ def main() -> None:
         if row["validators"] in TARGET_SIZES
     ]
     exit_if_missed(*targets)
+
+
+def main() -> None:
+    """Run the benchmark from the command line."""
+    arguments = parse_arguments()
+    if arguments.followers:
+        report_traffic(arguments)
+    else:
+        report_cpu_time(arguments)
 
 
 if __name__ == "__main__":

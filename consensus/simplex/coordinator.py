@@ -201,18 +201,14 @@ class ConsensusCoordinator:
     def peer_up(self, peer: ValidatorIndex, now: Now) -> None:
         """Handle a newly established link to `peer`."""
         self._now = now
-        had_quorum = self._is_linked_to_quorum()
+        had_quorum = self._dissemination.is_linked_to_quorum()
         self._dissemination.peer_up(peer, now)
         # Only a regained quorum ends the backoff. Otherwise a Byzantine validator could keep the
         # timeouts short by reconnecting.
-        if not had_quorum and self._is_linked_to_quorum():
+        if not had_quorum and self._dissemination.is_linked_to_quorum():
             self._backoff.reset()
             self._dissemination.restart_retransmission(now)
         self._views.dirty = True
-
-    def _is_linked_to_quorum(self) -> bool:
-        validators = self._dissemination.peers[: self._validators.n]
-        return sum(peer.is_linked for peer in validators) >= self._validators.q
 
     def peer_down(self, peer: ValidatorIndex) -> None:
         """Record that this node has no link to `peer`. Until then, a peer counts as linked."""
@@ -257,6 +253,8 @@ class ConsensusCoordinator:
                 self._report(
                     sender, f"unexpected frame type {frame_type.name} for the consensus coordinator"
                 )
+        if dissemination.is_news_of_lag(peer):
+            self._views.dirty = True
 
     def advance(self, now: Now, *, new_input: bool = True) -> list[Effect]:
         """Apply the protocol rules and due timers, and return the effects, `Persist` first.
@@ -391,6 +389,10 @@ class ConsensusCoordinator:
         self._dissemination.peers.grow(peer_count)
         # A node that had no peers must now schedule messages to the new one.
         self._views.dirty = True
+
+    def mark_chain_ended(self) -> None:
+        """Record that no block can follow the final block, so that a follower asks for none."""
+        self._dissemination.has_chain_ended = True
 
     def mark_faulty(self, validator: ValidatorIndex) -> None:
         """Mark a validator as proven faulty, so that this node votes to skip views it leads (R6).

@@ -49,10 +49,16 @@ ECHOED_VOTES_MAX = 16
 A starting peer requests them to find out whether it has lost the record of any of its votes.
 """
 FORWARDERS_FIRST = 2
-"""Number of nodes that are the first to forward certificates to a lagging peer.
+"""Number of validators that are the first to forward certificates to a lagging peer.
 
-These nodes wait for half a one-way network delay before they forward. They may be faulty, so all
-other nodes forward too, after two one-way delays.
+They wait for half a one-way network delay before they forward. They may be faulty, so all other
+nodes forward to a lagging validator too, after two one-way delays. A follower casts no votes, so
+the others cannot see whether it lags. It asks instead (see `FOLLOWER_REQUEST_MS`).
+"""
+FOLLOWER_REQUEST_MS = 1_000
+"""Interval at which a follower that may be behind requests a `Status`, from one peer at a time.
+
+It is `RETRY_DELTAS` one-way delays if that is longer.
 """
 CERTIFICATE_REQUESTS_MAX = 32
 """Maximum number of views whose missing certificates a node requests at once.
@@ -89,6 +95,7 @@ class Dissemination:
         self._verifier = verifier
         self._validators = verifier.validators
         self._me = me
+        self._is_follower = me >= self._validators.n
         self._chain = chain
         self._views = views
         self._sign_guard = sign_guard
@@ -105,6 +112,11 @@ class Dissemination:
         self._round_ms = 0
         # The pending certificate requests: their timeout, peer and lowest view.
         self._request_ms, self._request_peer, self._request_view = 0, me, 0
+        # When a follower sends its next status request, and the peer that it asked last.
+        self._ask_ms: int | None = None
+        self._asked_peer = me
+        self.has_chain_ended = False
+        """True if no block can follow the final block, so that a follower cannot be behind."""
 
     @property
     def retries_exhausted(self) -> bool:
@@ -177,11 +189,11 @@ class Dissemination:
     def schedule_forwarding(self, now: Now) -> None:
         """Start the timers after which certificates are forwarded to peers that still lack them.
 
-        To avoid duplicates, only two nodes forward to a given peer at first. The other nodes do so
-        later, at staggered times, and only if that peer is still behind.
+        To avoid duplicates, only two validators forward to a given peer at first. The other nodes
+        do so later, at staggered times, and only if that peer is a validator and still behind.
         """
         n, timing = self._validators.n, self.timing
-        if self._forward_ms is None:
+        if self._forward_ms is None and not self._is_follower:
             self._forward_ms = now.mono_ms + timing.delta_ms // 2 + 1
             self._forward_progress = self._progress()
         if self._forward_all_ms is None:
@@ -246,6 +258,17 @@ class Dissemination:
             helped |= self._retransmit_votes(sender)
         if helped:
             peer.next_catch_up_ms = now.mono_ms + self.timing.delta_ms
+
+    def is_news_of_lag(self, peer: Peer) -> bool:
+        """Return True if this follower has just learned from `peer` that it is behind.
+
+        `send_due` must then be called, to start the timer of the next status request.
+        """
+        return self._is_follower and self._ask_ms is None and self._is_ahead(peer)
+
+    def _is_ahead(self, peer: Peer) -> bool:
+        view, final_view = self._progress()
+        return peer.view > view or peer.final_view > final_view
 
     def on_get_cert(self, sender: ValidatorIndex, request: GetCert) -> None:
         """Respond to a peer's request for the certificates of a view.
@@ -312,9 +335,11 @@ class Dissemination:
         if self._forward_all_ms is not None and now_ms >= self._forward_all_ms:
             self._forward_all_ms = None
             self._expected_progress = self._forward_all_progress
-            self._forward(self.peers.others, self._expected_progress, now)
+            self._forward(self.peers.other_validators, self._expected_progress, now)
         if active and now_ms >= self._retry_ms:
             self._retransmit(now)
+        if self._is_follower:
+            self._ask_if_behind(now, active=active)
         if missing is not None or self.fetcher.deadline_ms is not None:
             target, final = missing or (None, False)
             leader = self._validators.leader(view - 1)
@@ -344,6 +369,7 @@ class Dissemination:
             return {}
         return {
             "status request": self._round_ms,
+            "catch-up request": self._ask_ms,
             "vote retransmission": self._retry_ms if active else None,
             "certificate request": self._request_ms if needs_certificate else None,
             "certificate forwarding": earliest(self._forward_ms, self._forward_all_ms),
@@ -391,6 +417,34 @@ class Dissemination:
             helped = True
         return helped
 
+    def _ask_if_behind(self, now: Now, *, active: bool) -> None:
+        """Send a status request to one peer after another, while this follower may be behind."""
+        interval_ms = max(FOLLOWER_REQUEST_MS, RETRY_DELTAS * self.timing.delta_ms)
+        if not self._may_be_behind(active=active):
+            self._ask_ms = None
+        elif self._ask_ms is None:
+            self._ask_ms = now.mono_ms + interval_ms
+        elif now.mono_ms >= self._ask_ms:
+            self._ask_ms = now.mono_ms + interval_ms
+            self._asked_peer = self.peers.after(self._asked_peer)
+            self._request_status(self._asked_peer, now)
+
+    def _may_be_behind(self, *, active: bool) -> bool:
+        """Return True if a linked peer may have a certificate that this follower lacks.
+
+        Any quorum has an honest validator that voted to finalize the newest block. Only a follower
+        with links to a quorum can therefore conclude from silence that it has missed nothing.
+        """
+        linked = [peer for _, peer in self.peers.others if peer.is_linked]
+        if self.has_chain_ended or not linked:
+            return False
+        return active or not self.is_linked_to_quorum() or any(map(self._is_ahead, linked))
+
+    def is_linked_to_quorum(self) -> bool:
+        """Return True if this node has links to a quorum of validators. It counts if it is one."""
+        validators = self.peers[: self._validators.n]
+        return sum(peer.is_linked for peer in validators) >= self._validators.q
+
     def _request_certificates(self, view: int, now: Now) -> None:
         """Request the certificate of `view`, unless an earlier request may still be answered.
 
@@ -421,12 +475,13 @@ class Dissemination:
         """Retransmit certificates and votes, and schedule the next retransmission with backoff.
 
         A `Status` message with this node's progress goes first, so that peers can send what it
-        lacks.
+        lacks. A follower sends nothing here, and only counts the retransmission.
         """
-        self._request_status(None, now)
-        for peer, _ in self.peers.others:
-            self._send_catch_up(peer)
-        self._retransmit_votes(None)
+        if not self._is_follower:
+            self._request_status(None, now)
+            for peer, _ in self.peers.other_validators:
+                self._send_catch_up(peer)
+            self._retransmit_votes(None)
         steps = min(self._retries, RETRY_STEPS_MAX)
         self._retries += 1
         self._retry_ms = now.mono_ms + RETRY_DELTAS * self.timing.delta_ms * 8**steps // 5**steps
@@ -434,8 +489,8 @@ class Dissemination:
     def _retransmit_votes(self, to: ValidatorIndex | None) -> bool:
         """Retransmit this node's votes that may still be needed, to peer `to` or to all peers.
 
-        If this node has proposed in the current view, peers that have not voted for the proposal
-        get that again too. Return True if any vote was sent.
+        If this node has proposed in the current view, the proposal goes to `to` or to all
+        validators too, unless they have voted for it. Return True if any vote was sent.
         """
         votes = [view_state.finalize for view_state in self._views.open][
             -FINALIZE_VOTES_RETRANSMITTED:
@@ -445,10 +500,9 @@ class Dissemination:
             votes += [view_state.notarize, view_state.nullify]
             if view_state.proposal_frame:
                 voted = view_state.proposal_signers()
+                peers = [peer for peer, _ in self.peers.other_validators] if to is None else [to]
                 self.sends += [
-                    Send(peer, view_state.proposal_frame)
-                    for peer, _ in self.peers.others
-                    if to in (None, peer) and not voted >> peer & 1
+                    Send(peer, view_state.proposal_frame) for peer in peers if not voted >> peer & 1
                 ]
         frames = [vote.frame for vote in votes if vote is not None]
         self.sends += [Send(to, data) for data in frames]

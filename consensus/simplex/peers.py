@@ -78,6 +78,11 @@ class Peers(list[Peer]):
             peer.is_present = True
         self._list_others()
 
+    @property
+    def other_validators(self) -> tuple[tuple[ValidatorIndex, Peer], ...]:
+        """The entries of `others` that are validators."""
+        return tuple(entry for entry in self.others if entry[0] < self._validator_count)
+
     def grow(self, peer_count: int) -> None:
         """Append entries for new non-voting members until there are `peer_count` entries."""
         self.extend([Peer() for _ in range(peer_count - len(self))])

@@ -360,6 +360,14 @@ class Network:
 
     def _send(self, index: int, to: PeerId | None, data: bytes, delay_us: int) -> None:
         self.trace.sent(self.now_ms, index, data)
+        if self.model.channel_rate:
+            # A frame must not hold up the shared channel while its sender is still working.
+            delay_ms, rest_us = divmod(delay_us, US_PER_MS)
+            self.at(self.now_ms + delay_ms, partial(self._transmit_to, index, to, data, rest_us))
+        else:
+            self._transmit_to(index, to, data, delay_us)
+
+    def _transmit_to(self, index: int, to: PeerId | None, data: bytes, delay_us: int) -> None:
         for peer in self._receivers(index, to):
             self.transmit(index, peer, data, delay_us)
 

@@ -20,6 +20,8 @@ from netsim.model.distributions import US_PER_MS, US_PER_S, DurationDistribution
 
 FRAME_OVERHEAD_BYTES = 60
 """Bytes added to each frame by the IP and TCP headers, the record header and the cipher's tag."""
+CHANNEL_OVERHEAD_BYTES = 110
+"""Further bytes that a frame takes on a shared channel: a radio header and an acknowledgment."""
 RETRANSMIT_US = 200 * US_PER_MS
 """A stream's retransmission timeout. It doubles with each further loss of the same segment."""
 RETRANSMITS_MAX = 6
@@ -116,9 +118,16 @@ class NetworkModel:
         links: Links | None = None,
         topology: Topology | None = None,
         rates: Rates | None = None,
+        channel_rate: int = 0,
     ) -> None:
-        """Create a network of `nodes` nodes without any injected faults."""
+        """Create a network of `nodes` nodes without any injected faults.
+
+        Unless `channel_rate` is 0, all payloads also queue for one shared channel of that many
+        bytes per second, as on one Wi-Fi. Its queue has no limit, and serves them in the order in
+        which they are submitted.
+        """
         self.nodes = nodes
+        self.channel_rate = channel_rate
         self.topology: Topology = topology or FullMesh()
         self.counters = NetworkCounters()
         self.blocked = Counter[tuple[int, int]]()
@@ -134,6 +143,7 @@ class NetworkModel:
         self._rates = [self._default_rates] * nodes
         self._uplink_free_us = [0] * nodes
         self._downlink_free_us = [0] * nodes
+        self._channel_free_us = 0
         self._last_arrival_us: dict[tuple[int, int], int] = {}
         self.links = self._default_links
 
@@ -251,6 +261,10 @@ class NetworkModel:
         sent_us = self._enqueue(now_us, a, b, size)
         if sent_us is None:
             return None
+        if self.channel_rate:
+            cost = size + FRAME_OVERHEAD_BYTES + CHANNEL_OVERHEAD_BYTES
+            begin_us = max(sent_us, self._channel_free_us)
+            self._channel_free_us = sent_us = begin_us + cost * US_PER_S // self.channel_rate
         sent_us = max(sent_us, self._clogs.get(pair, 0))
         sent_us += max(_active(self._spikes.get(pair, {}), now_us), default=0)
         return self._deliveries(pair, sent_us, route_us, hops, is_stream or self.links.stream)

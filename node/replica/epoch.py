@@ -146,6 +146,8 @@ class Epoch:
             signing_floor=NO_SIGNING_FLOOR if is_new else me.signing_floor,
         )
         self.execution.is_replaying = False
+        if membership.has_ended:
+            self.coordinator.mark_chain_ended()
         self.beacon: Beacon | None = None
         if keys is not None:
             validators = (membership.members[each] for each in membership.validator_slots)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench import latency
+from bench import agreement, latency
 from bench.clients import distribute_clients, merge_results
 from bench.commit import find_targets, main, parse_arguments
 from bench.commit_node import SESSIONS
@@ -54,6 +54,22 @@ def test_commit_benchmark_rejects_invalid_option_and_names_the_value(
     with pytest.raises(SystemExit, match="2"):
         main()
     assert f"{options.split()[1]} is not a " in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("options", ["--validators 3", "--followers 241", "--shared-mbit -1"])
+def test_agreement_benchmark_rejects_invalid_option_and_names_the_value(
+    options: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with pytest.raises(SystemExit, match="2"):
+        agreement.parse_arguments(options.split())
+    assert f"{options.replace(' ', ' is ')}, but must" in capsys.readouterr().err
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_taps_take_longer_on_a_shared_channel() -> None:
+    separate, shared = (agreement.measure_traffic(4, 2, mbit) for mbit in (0, 1))
+    assert 0 < separate["median_tap_ms"] < shared["median_tap_ms"] < agreement.TAP_WAIT_MS_MAX
 
 
 @pytest.mark.process

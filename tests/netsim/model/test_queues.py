@@ -6,7 +6,13 @@ from random import Random
 import pytest
 
 from netsim.model.distributions import US_PER_S, DurationDistribution
-from netsim.model.network_model import FRAME_OVERHEAD_BYTES, Links, NetworkModel, Rates
+from netsim.model.network_model import (
+    CHANNEL_OVERHEAD_BYTES,
+    FRAME_OVERHEAD_BYTES,
+    Links,
+    NetworkModel,
+    Rates,
+)
 from netsim.runner.simulate import simulate
 from netsim.scenario.parse import parse_scenario
 from tests.netsim.networks import make_network
@@ -44,6 +50,15 @@ def test_packet_larger_than_queue_limit_passes_only_if_queue_is_empty() -> None:
     assert at_us == 2 * US_PER_S
     assert model.submit(0, 0, 1, size) is None
     assert model.counters.overflowed == 1
+
+
+def test_frames_of_different_links_take_turns_on_a_shared_channel() -> None:
+    links = Links(latency=DurationDistribution("0s"))
+    model = NetworkModel(4, Random(1), links=links, channel_rate=1_000)
+    size = 1_000 - FRAME_OVERHEAD_BYTES - CHANNEL_OVERHEAD_BYTES
+    frames = [(0, 0, 1), (0, 2, 3), (5 * US_PER_S, 1, 0)]
+    arrivals = [at_us for frame in frames for at_us, _ in model.submit(*frame, size) or ()]
+    assert arrivals == [US_PER_S, 2 * US_PER_S, 6 * US_PER_S]
 
 
 def test_heal_restores_a_link_that_was_cut_twice() -> None:
