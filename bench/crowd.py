@@ -31,7 +31,7 @@ def _add_path_options(parser: argparse.ArgumentParser) -> list[argparse.Action]:
     add = parser.add_argument_group("only without --bare and --balancer").add_argument
     return [
         add("--nginx", action="store_true", help="phones use the guide's nginx, without TLS"),
-        add("--chromium", action="store_true", help="a real browser arrives amid the crowd"),
+        add("--chromium", action="store_true", help="a real browser joins, and checks its dice"),
         add("--third-of-core", action="store_true", help="the host runs for a third of the time"),
         add("--party", action="store_true", help="the host opens a hall only when the lobby asks"),
     ]

@@ -123,6 +123,7 @@ class Match:
         self._guests: list[Guest] = []
         self.targets: list[Target] = []
         self._first_scan = 0.0
+        self._chromium_done = trio.Event()
         self._playing, self._without_podium = Watched(options.guests), Watched(options.guests)
         rate_allows = options.scan_seconds >= options.guests / SCANS_PER_SECOND
         self._has_page_targets = rate_allows and not options.third_of_core
@@ -171,34 +172,40 @@ class Match:
             waits.append(trio.current_time() - scan)
             await guest.phone.join_status.wait_for(lambda status: status == "seated")
 
-        async with trio.open_nursery() as nursery:
-            if options.chromium:
-                await nursery.start(self._arrive_in_chromium, code)
-            with self._phase("lobby") as results:
-                self._first_scan = trio.current_time()
-                await self._everyone(enter, options.scan_seconds + TIMEOUT_SECONDS)
-                results["median_wait_for_page_s"] = statistics.median(waits)
-                results["longest_wait_for_page_s"] = max(waits)
+        if options.chromium:
+            await self._nursery.start(self._watch_in_chromium, code)
+        with self._phase("lobby") as results:
+            self._first_scan = trio.current_time()
+            await self._everyone(enter, options.scan_seconds + TIMEOUT_SECONDS)
+            results["median_wait_for_page_s"] = statistics.median(waits)
+            results["longest_wait_for_page_s"] = max(waits)
         if self._has_page_targets:
             self._check(results, longest_wait_for_page_s=PAGE_SECONDS_MAX)
             if options.guests >= PAGE_CPU_GUESTS_MIN:
                 self._check(results, cpu_ms_per_phone=PAGE_CPU_MS_MAX)
 
-    async def _arrive_in_chromium(self, code: Code, task_status: "trio.TaskStatus[None]") -> None:
-        from bench.crowd_chromium import visit_lobby  # Only this option needs Playwright.
+    async def _watch_in_chromium(self, code: Code, task_status: "trio.TaskStatus[None]") -> None:
+        from bench.crowd_chromium import visit_table  # Only this option needs Playwright.
 
         def wait_for_scan() -> None:
             trio.from_thread.run_sync(task_status.started)
             time.sleep(self._options.scan_seconds / 2)
 
+        def is_over() -> bool:
+            trio.from_thread.check_cancelled()
+            return not self._without_podium.value
+
         server, invite = code
         url = guest_link(server, invite)
         if self._options.nginx:
             url, server = guest_link(f"https://{server}", invite), str(TLS_ADDRESS)
-        visit = await trio.to_thread.run_sync(visit_lobby, url, server, wait_for_scan)
+        visit = await trio.to_thread.run_sync(visit_table, url, server, wait_for_scan, is_over)
         report("chromium", **(results := visit._asdict()))
         if self._has_page_targets:
             self._check(results, requests=REQUESTS_MAX, name_field_s=NAME_FIELD_SECONDS_MAX)
+        results["rolls_not_shown"] = (await self.host.see()).rolls - visit.rolls_shown
+        self._check(results, rolls_not_shown=0, dice_changed=0, dice_taken_back=0, accusations=0)
+        self._chromium_done.set()
 
     async def seat(self) -> None:
         """Start the match. Each phone plays as soon as it has a seat."""
@@ -258,6 +265,8 @@ class Match:
                 for app in self._apps:
                     await app.call(control.Submit((EndGame(),)))
             await self._without_podium.wait_for(lambda count: not count)
+        if self._options.chromium:
+            await self._chromium_done.wait()
 
     @contextmanager
     def _phase(self, name: str) -> Iterator[Json]:

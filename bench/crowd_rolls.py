@@ -13,6 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Sequence
 from functools import partial
 from pathlib import Path
+from typing import NamedTuple
 
 import trio
 
@@ -40,6 +41,16 @@ COLYSEUS = (
 )
 RULES = "betting_min_ms=0", "betting_max_ms=600000", "absent_ms=3600000", "hall=1"
 """The shooter rolls when every tap is answered, so no timer may come first."""
+PEER_GUESTS = 1_000
+PEER_LIMITS = {"last_dice_s_ratio": 1.0, "last_payout_s_ratio": 3.6}
+"""The targets for `PEER_GUESTS` at one computer, as multiples of Colyseus's time for a roll."""
+
+
+class RollTimes(NamedTuple):
+    """The seconds from the shooter's tap until the last phone has the dice, and its payout."""
+
+    dice: float
+    payout: float
 
 
 class Rounds:
@@ -79,15 +90,16 @@ class Rounds:
         """Measure undisturbed rolls, and return the results, compared with any of `peer`."""
         turns, nodes = self._options.rolls * len(self._guests), [c.usage for c in self.computers]
         before = {node.pid: cpu_seconds(node.pid) for node in nodes}
-        start, own_start, payouts, memory = trio.current_time(), time.process_time(), [], []
+        start, own_start, rolls, memory = trio.current_time(), time.process_time(), [], []
         for _ in range(self._options.rolls):
             await self._bet(self._options.seconds)
-            payouts.append(await self._roll())
+            rolls.append(await self._roll())
             memory.append(max(node.memory_info().rss for node in nodes) // 10**6)
         cpu_ms = [1_000 * (cpu_seconds(pid) - used) / turns for pid, used in before.items()]
         costs = {
             "cpu_ms_per_phone_and_roll": max(cpu_ms),
-            "last_payout_s": statistics.median_high(payouts),
+            "last_dice_s": statistics.median_high(roll.dice for roll in rolls),
+            "last_payout_s": statistics.median_high(roll.payout for roll in rolls),
         }
         taps = self._taps_since(start)
         received = sum(guest.phone.browser.received for guest in self._guests)
@@ -128,10 +140,11 @@ class Rounds:
     async def _bet(self, seconds: float) -> None:
         await self._everyone(partial(Guest.bet, seconds=seconds))
 
-    async def _roll(self) -> float:
-        """Roll, and return the seconds from the shooter's tap to the last payout."""
-        view = await self._guests[0].see()
-        return await self._everyone(partial(Guest.watch_roll, roll=view["rolls"] + 1))
+    async def _roll(self) -> RollTimes:
+        roll = (await self._guests[0].see())["rolls"] + 1
+        start = trio.current_time()
+        payout = await self._everyone(partial(Guest.watch_roll, roll=roll))
+        return RollTimes(max(guest.dice_at[roll] for guest in self._guests) - start, payout)
 
 
 class DirectRun(Rounds):
@@ -260,7 +273,9 @@ async def measure(root: Path, options: argparse.Namespace) -> list[Target]:
     finally:
         for computer in run.computers:
             await computer.stop()
-    return [Target(name, played[name], limit) for name, limit in (NO_LOSSES | PLAY_LIMITS).items()]
+    is_compared = options.peer and (options.guests, options.computers) == (PEER_GUESTS, 1)
+    limits = NO_LOSSES | PLAY_LIMITS | (PEER_LIMITS if is_compared else {})
+    return [Target(name, played[name], limit) for name, limit in limits.items()]
 
 
 def measure_colyseus(root: Path, options: argparse.Namespace) -> Json:
@@ -273,7 +288,7 @@ def measure_colyseus(root: Path, options: argparse.Namespace) -> Json:
     def run(totals_ms: int) -> Json:
         output = subprocess.check_output([*map(str, (*arguments, *free_ports(1), totals_ms))])
         results: Json = json.loads(output.splitlines()[-1])
-        return results
+        return results | {"last_dice_s": results["last_payout_s"]}  # One patch has both.
 
     report("colyseus", **(result := run(totals_ms=0)))
     seconds = LARGE_STALE_SECONDS if options.guests >= LARGE_CROWD else HEARTBEAT_SECONDS

@@ -44,6 +44,7 @@ _SMALL_SCREENS = {
     "node.web.api.live": _RAIL,
     "node.web.state.feed": {
         **_RAIL,
+        "DICE_FIRST_MEMBERS": SMALL_SIZES.rail,
         "RECENT_ROLLS": SMALL_SIZES.rolls,
         "PLAYERS_PER_PAGE": SMALL_SIZES.page,
     },

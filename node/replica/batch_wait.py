@@ -7,13 +7,16 @@ as busy only after eight actions in a row with many operations each, so human pl
 this delay.
 
 On a slow network, the leader also waits briefly after a roll, so that the players' new bets share a
-block. Guests are never waited for, but they may start at most ten blocks a second.
+block. Guests are never waited for, but they may start at most ten blocks a second. The shooter's
+first call for each roll is exempt from that limit.
 """
 
 from collections.abc import Container
 
+from node.game.operations import Roll
 from node.game.receipts import BlockResult
-from node.replica.mempool import Mempool
+from node.game.state import GameState
+from node.replica.mempool import Action, Mempool
 
 BATCH_SIZES = range(4, 2_049)
 """An action (a player's signed batch) counts as large if its number of operations is in this range.
@@ -61,6 +64,14 @@ GUESTS_PER_BLOCK_MS, GUEST_BLOCK_MS_MAX = 4, 250
 """At a large table, the interval is 1 ms for every four guests, up to this maximum."""
 
 
+def called_session(game: GameState, action: Action) -> int | None:
+    """Return the slot of a session whose shooter calls for a roll with `action`, or else None."""
+    for slot in {each.session: None for each in action.operations if type(each) is Roll}:
+        if game.rules_of(slot) is not None and game.shooter(slot) == action.player:
+            return slot
+    return None
+
+
 class BatchWait:
     """Tracks players who act in every block, so the leader can wait for their next actions."""
 
@@ -74,6 +85,22 @@ class BatchWait:
         self._height = 0  # of the last block that was counted against the guests' rate limit
         self.guests_until_ms = -GUEST_BLOCKS_BURST * GUEST_BLOCK_MS
         """The monotonic time until which guests' actions start no block."""
+        # session slot -> (its serial number and rolls, the player and sequence number of the call)
+        self._first_calls: dict[int, tuple[tuple[int, int], tuple[int, int]]] = {}
+
+    def is_first_call(self, game: GameState, action: Action) -> bool:
+        """Return True if `action` is the first call for a session's next roll that was seen here.
+
+        That call need not wait for `guests_until_ms`. A further one does, so that a shooter cannot
+        start block after block with calls that are refused.
+        """
+        if (slot := called_session(game, action)) is None:
+            return False
+        session = game.session_in(slot)
+        roll, call = (session.serial, session.rolls), (action.player, action.seq)
+        if slot not in self._first_calls or self._first_calls[slot][0] < roll:
+            self._first_calls[slot] = roll, call
+        return self._first_calls[slot] == (roll, call)
 
     def on_parent(
         self,

@@ -389,7 +389,7 @@ class Execution:
             member, account = members[player], accounts[player]
             if self._mempool.has(player, account.seq + 1) and not member.is_removed_guest:
                 wait_ms = self._held_ms.get(player, 0)
-                if member.guest:
+                if member.guest and not self._has_first_call(due.state, player):
                     wait_ms = max(wait_ms, self._batch_wait.guests_until_ms)
                 action_ms = earliest(action_ms, max(account.free_ms, wait_ms + offset_ms))
         if action_ms is None:
@@ -400,6 +400,10 @@ class Execution:
             wait_ms = max(wait_ms, self._built_ms + 1)
         block_ms = max(action_ms, wait_ms + offset_ms)
         return _Due(due.state, self._mempool.changes, action_ms, block_ms)
+
+    def _has_first_call(self, state: ChainState, player: int) -> bool:
+        actions = self._mempool.actions_after(player, state.game.accounts[player].seq)
+        return any(self._batch_wait.is_first_call(state.game, action) for action in actions)
 
     def set_clocks(self, now_ms: int, clock_ms: int, delta_ms: int) -> bool:
         """Update the monotonic time, the validators' common time and the message delay estimate.

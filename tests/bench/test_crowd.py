@@ -27,6 +27,7 @@ def test_crowd_benchmark_plays_an_evening_without_a_loss() -> None:
         for count in "taps_lost", "proofs_missing", "bets_lost_or_doubled":
             assert phases[phase][count] == 0, phases[phase]
     assert phases["play"]["kb_per_phone_and_roll"] > 0
+    assert 0 < phases["play"]["last_dice_s"] <= phases["play"]["last_payout_s"]
     assert phases["play"]["sockets_cut"] == 0
     assert phases["restart"]["sockets_cut"] >= 3
     assert phases["end"]["guests_in_csv"] == 3

@@ -46,6 +46,7 @@ class Guest:
         problems: Counts what went wrong, such as `taps_lost` and `user_has_to_reload`.
         query: Names and proves the seat in a request.
         taps: When each successful tap was made, and when it was answered.
+        dice_at: When the phone first had the dice of each roll, by the roll's number.
     """
 
     def __init__(self, number: int, code: Code, source: str) -> None:
@@ -58,7 +59,12 @@ class Guest:
         self.phone.browser = Browser(source, keeps_alive=True)
         self.problems = Counter[str]()
         self.taps: list[tuple[float, float]] = []
+        self.dice_at: dict[int, float] = {}
+        self.phone.on_dice = lambda message: self._note_dice(message["number"])
         self._height = 0  # That of the block with the last tap.
+
+    def _note_dice(self, roll: int) -> None:
+        self.dice_at.setdefault(roll, trio.current_time())
 
     async def see(self, condition: Callable[[Json], object] = bool) -> Json:
         """Wait until the phone shows a table view that satisfies `condition`, and return it."""
@@ -168,6 +174,7 @@ class Guest:
 
     async def _see_payout(self, roll: int) -> None:
         await self.see(lambda view: view["rolls"] >= roll)
+        self._note_dice(roll)
         state = self.phone.document
         is_proved = state.get("proof") and state["proof"]["height"] >= self._height
         self.problems["proofs_missing"] += not (is_proved and "account_proof" in state["seat"])

@@ -12,9 +12,11 @@ from node.views import table
 from node.views.crowd import Ranking
 from node.views.finale import Finale
 from node.views.table import RollView, TableView
+from node.web.api.live import LiveSessions
 from node.web.state import feed, patches
 from node.web.state.app_state import EarlierGame
 from node.web.state.feed import TableFeed, TablePart, Viewer
+from node.web.state.messages import DiceMessage
 from node.web.state.shared_report import SharedReport
 from tests.planted.declaration import bug
 
@@ -84,6 +86,17 @@ def _top_wins_miscredited(patcher: Patcher) -> None:
 def _bets_shown_late(patcher: Patcher) -> None:
     """A bet is shown only with the next heartbeat."""
     patcher.patch(feed, "BATCH_SECONDS", 20)
+
+
+@bug("dice-message-wrong", rule="screen", scenario=PARTY, seeds=5)
+def _dice_message_wrong(patcher: Patcher) -> None:
+    """The dice that a crowd gets ahead of its payouts are upside down."""
+    send_dice = LiveSessions.send_dice
+
+    async def send_flipped(self: LiveSessions, message: DiceMessage) -> None:
+        await send_dice(self, replace(message, dice=tuple(7 - face for face in message.dice)))
+
+    patcher.patch(LiveSessions, "send_dice", send_flipped)
 
 
 @bug("podium-outdated", rule="screen", scenario=PARTY, seeds=10)

@@ -70,6 +70,22 @@ class PageChecker:
         self._check_proofs(state)
         return truth
 
+    def check_dice(self, message: Json) -> None:
+        """Check a `DiceMessage`. Raises `InvariantViolationError`.
+
+        Dice that are not settled yet are compared when they are.
+        """
+        record, height = self._record, message["height"]
+        require(0 <= height < len(record.positions), "dice of a block that no node has finalized")
+        session = record.positions[height].sessions.get(message["session"])
+        roll = message["serial"], message["number"]
+        is_paid = roll in record.rolls and record.rolls[roll].height == height
+        is_closed = session and session.closed_at and (session.serial, session.rolls + 1) == roll
+        require(is_paid or is_closed, f"dice of a roll that block {height} does not close or pay")
+        require(session and session.serial == message["serial"], "dice of another session")
+        dice = record.early_dice.setdefault(roll, message["dice"])
+        expect(f"the dice of roll {message['number']}", message["dice"], dice)
+
     def _check_rolls(self, view: Json, truth: Truth, node: int) -> None:
         """Check the history of the dice. It may lack the rolls of blocks that the node skipped."""
         record, serial, count = self._record, truth.session.serial, truth.session.rolls

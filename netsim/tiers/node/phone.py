@@ -82,6 +82,7 @@ class Phone:
         fallbacks: The addresses of the other members' guest servers.
         browser: Makes the requests. It may be replaced before `run`.
         on_app: Is called with each `AppState`, as JSON.
+        on_dice: Is called with each `DiceMessage`, as JSON.
         wants_seat: Whether to ask at the lobby or table with this id. It may be replaced too.
         codes_used: The secrets of its join requests so far, with "" for none.
         proofs_missing: The number of results and rolls for which it could not get a proof.
@@ -101,6 +102,7 @@ class Phone:
         self.fallbacks: list[str] = []
         self.browser = Browser()
         self.on_app: Callable[[Json], object] = lambda _state: None
+        self.on_dice: Callable[[Json], object] = lambda _message: None
         self.codes_used: set[str] = set()
         self.wants_seat: Callable[[str], bool] = lambda _chain: True
         self._keys, self._member, self._invite = keys, member_of(keys, name), invite
@@ -298,6 +300,8 @@ class Phone:
                 self._is_hall = is_hall
                 self._wanted.set(chain)
                 self.has_seen_lobby.set()
+            case {"type": "dice"}:
+                self.on_dice(message)
             case {"result": {"status": status}}:
                 self.join_status.set(status)
             case _:

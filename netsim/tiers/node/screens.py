@@ -216,12 +216,12 @@ class PhoneScreen(_Screen):
             tables.trace.note(tables.now_ms(), self._host, "phone", text)
 
     async def run(self, phone: Phone) -> None:
-        """Run `phone` until cancelled, and check its lobbies, its reports and its page's age."""
+        """Run `phone` until cancelled, and check its lobbies, dice, reports and page's age."""
 
         def source() -> Computer | None:
             return self._computers[node_serving(phone)] if phone.document else None
 
-        phone.on_app = self._check_app
+        phone.on_app, phone.on_dice = self._check_app, self._check_dice
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_age, source, PHONE_STALE_SECONDS)
             nursery.start_soon(self._read_reports, source, partial(self._fetch_report, phone))
@@ -231,6 +231,12 @@ class PhoneScreen(_Screen):
         with self._showing(f"stage {state['stage']}"):
             check_guests_app(state)
             check_lobby(state, self._tables.hosts.params.hands, self._tables.sizes)
+
+    def _check_dice(self, message: Json) -> None:
+        table = self._tables.by_chain[bytes.fromhex(message["chain"])]
+        with self._showing(f"dice message of table {table.number}"):
+            table.pages.check_dice(message)
+        self._tables.trace.count("dice_messages_checked")
 
     async def _fetch_report(self, phone: Phone) -> GameReport:
         shown = await phone.browser.fetch(

@@ -7,6 +7,7 @@ which builds the message when its turn has come, so a slow client skips states a
 import math
 from collections import OrderedDict
 from collections.abc import Sequence
+from contextlib import nullcontext
 from dataclasses import dataclass
 from itertools import islice
 from typing import Any, NamedTuple, Protocol
@@ -32,11 +33,13 @@ from node.web.state.feed import (
     HEARTBEAT_SECONDS,
     LARGE_CROWD,
     LARGE_STALE_SECONDS,
+    NextRoll,
     TableFeed,
     Viewer,
 )
 from node.web.state.messages import (
     AppMessage,
+    DiceMessage,
     ErrorMessage,
     Heartbeat,
     Hello,
@@ -69,8 +72,11 @@ Together with the wait for the next turn, this is less than `PHONE_REQUEST_MS`.
 """
 ADMISSION_SECONDS = 60
 """How often a seat that makes requests is admitted again, which keeps its address known."""
-HEARTBEATS_PER_TURN = 1_024
-"""A busy node grants few turns, and a late heartbeat makes a page reconnect."""
+SHARED_MESSAGES_PER_TURN = 1_024
+"""The sockets that get a heartbeat or the dice in one turn.
+
+A busy node grants few turns, and a late heartbeat makes a page reconnect.
+"""
 
 
 def _encode(message: NodeMessage) -> Message:
@@ -155,6 +161,7 @@ class LiveSessions:
             heartbeat interval, so that a stranger's sockets cannot delay a party's failover.
         applicants: Those with a join request, the one that is renewed next first.
         latest_joins: By the identity keys of those requests.
+        called_rolls: The last roll for which a phone has called, by the slot of its session.
     """
 
     def __init__(self, server: _Server, routes: Sequence[Route]) -> None:
@@ -170,6 +177,7 @@ class LiveSessions:
         self.is_hall = False
         self.applicants = OrderedDict[LiveSession, None]()
         self.latest_joins = WeakValueDictionary[bytes, _LatestJoin]()
+        self.called_rolls: dict[int, NextRoll] = {}
         self._app: tuple[AppState | None, Message] = None, ()
 
     async def serve(self, request: HttpRequest, channel: Channel, identify: Identify) -> None:
@@ -217,11 +225,25 @@ class LiveSessions:
         now = trio.current_time()
         quiet = [session for session in self.admitted if session.needs_heartbeat(now)]
         quiet.sort(key=lambda session: session.client.part)
-        for start in range(0, len(quiet), HEARTBEATS_PER_TURN):
+        for start in range(0, len(quiet), SHARED_MESSAGES_PER_TURN):
             async with self.server.budget.entrance_turn():
-                for session in quiet[start : start + HEARTBEATS_PER_TURN]:
+                for session in quiet[start : start + SHARED_MESSAGES_PER_TURN]:
                     if session in self.admitted and session.needs_heartbeat(now):
                         session.send_heartbeat()
+
+    async def send_dice(self, dice: DiceMessage) -> None:
+        """Send the dice to all sockets, seats first, and charge that as heartbeats are charged.
+
+        The first sockets wait for no turn, in which the replica would settle the whole roll.
+        """
+        message, budget = _encode(dice), self.server.budget
+        with budget.ticket():
+            sessions = sorted(self.admitted, key=lambda session: session.client.part)
+            for start in range(0, len(sessions), SHARED_MESSAGES_PER_TURN):
+                if start:
+                    await budget.next_turn(goes_ahead=True)
+                for session in sessions[start : start + SHARED_MESSAGES_PER_TURN]:
+                    session.send_dice(message)
 
 
 class LiveSession:
@@ -264,7 +286,7 @@ class LiveSession:
 
     async def run(self) -> None:
         """Handle the client's messages in their order, until one side ends the socket."""
-        self.channel.on_drained = self._on_drained
+        self.channel.on_drained, self.channel.is_urgent = self._on_drained, self._is_urgent
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
@@ -284,7 +306,7 @@ class LiveSession:
         self._scope.cancel()
 
     def _leave(self) -> None:
-        self.channel.on_drained = lambda: None
+        self.channel.on_drained, self.channel.is_urgent = lambda: None, lambda: False
         self._stop_watching()
         self._keep(None)
         if self._push_payer is not None:
@@ -349,6 +371,8 @@ class LiveSession:
                 return
             if request.needs_table:  # If their tasks waited, requests would lose their order.
                 await self._visitor.wait_for_table()
+            if head.type == "action":
+                await self._let_taps_pass(request)
         except OperatorError as error:
             self._send_error(head.id, error)
             return
@@ -404,6 +428,31 @@ class LiveSession:
             self._waiting.remove(size)
             self._hold(self.client)
 
+    # The shooter's call for a roll.
+
+    @property
+    def _own_roll(self) -> NextRoll | None:
+        """The next roll, if the client has proven the seat of its shooter."""
+        roll = self._viewer.own_roll
+        return roll if roll and self.phone == self._viewer.member else None
+
+    def _is_urgent(self) -> bool:
+        """Return True if the client is the shooter, and has not called for the next roll yet."""
+        roll = self._own_roll
+        return roll is not None and roll != self._sessions.called_rolls.get(roll.session)
+
+    async def _let_taps_pass(self, request: Any) -> None:  # noqa: ANN401  # a `ForwardAction`
+        """Hold a call for a roll until the taps that have arrived before it are with the replica.
+
+        Only the first call for a roll ends the batch of a crowd. A further one has waited for it.
+        """
+        roll, table = self._own_roll, self._visitor.node.table
+        if roll is None or table is None or not request.calls_roll(table):
+            return
+        with self._budget.without_batches() if self._is_urgent() else nullcontext():
+            self._sessions.called_rolls[roll.session] = roll
+            await self._budget.yield_to_seats()
+
     # The join request.
 
     async def _join(self, request: Any) -> None:  # noqa: ANN401  # a `JoinAsGuest`
@@ -454,6 +503,11 @@ class LiveSession:
             self._keepalive = self._sessions.keepalive
             self._send(self._keepalive.message)
 
+    def send_dice(self, message: Message) -> None:
+        """Send a `DiceMessage` if the client has a state of the table, and no messages wait."""
+        if self._watched is not None and not self.channel.is_behind:
+            self._send(message)
+
     def wake(self) -> None:
         """Send what has changed, once the client has read the earlier messages and has a turn."""
         part, name = self.client
@@ -499,7 +553,7 @@ class LiveSession:
         if feed is not self._watched:
             self._stop_watching()
             self._watched, self._viewer = feed, Viewer(self._viewer.member)
-            feed.watch(self._viewer.member, self.wake)
+            feed.watch(self._viewer.member, self.wake, self._sessions.send_dice)
         viewer = self._viewer
         place, seat_bytes = viewer.place, viewer.seat_bytes
         message = feed.next_message(viewer)

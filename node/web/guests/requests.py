@@ -10,6 +10,8 @@ from node.errors import ErrorCode, OperatorError
 from node.group.admission.policy import Held, NameTaken, verified_applicant
 from node.group.admission.request_queue import Standing
 from node.group.driver import Driver
+from node.lifecycle.open_table import OpenTable
+from node.replica.batch_wait import called_session
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
 from node.replica.membership import JOIN_BYTES_MAX
 from node.texts import Text, Wording, as_clause, text_of
@@ -106,6 +108,15 @@ class ForwardAction(LiveRequest, frozen=True, tag="action"):
 
     envelope: bytes
     chain: str = ""
+
+    def calls_roll(self, table: OpenTable) -> bool:
+        """Return True if the action is a shooter's call for a roll at `table`."""
+        if len(self.envelope) > GUEST_ACTION_BYTES_MAX:
+            return False
+        replica = table.runtime.replica
+        if isinstance(action := replica.verify_action(self.envelope), str):
+            return False
+        return called_session(replica.final.game, action) is not None
 
     async def handle(self, caller: Guest) -> tuple[OperationResult, ...]:
         if (size := len(self.envelope)) > GUEST_ACTION_BYTES_MAX:

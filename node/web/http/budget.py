@@ -41,6 +41,12 @@ BATCH_WINDOW_SECONDS = 0.1
 """How long a crowd's messages are collected into one batch. Its taps then share the passes of
 the scheduler and the steps of the replica (`bench.crowd`).
 """
+YIELD_SECONDS_MAX = 0.25
+"""The longest wait in `Budget.yield_to_seats`. A seat that floods always waits for a turn."""
+QUIET_PASSES = 8
+"""Within so many passes of the scheduler, a message gets from its socket into the queue for a turn,
+and from its turn to the replica.
+"""
 TURN_SECONDS = 0.000_05
 """What a turn costs in the scheduler, outside the steps that are timed."""
 JOB_SECONDS = 0.000_02
@@ -223,6 +229,9 @@ class _Turns:
 
     def discard(self, client: Client, work: Task | Job) -> None:
         self._clients[client.part].discard(client.name, work)
+
+    def has_waiting(self, part: Part) -> bool:
+        return self._clients[part].first() is not None
 
     async def wait(self, client: Client, *, goes_ahead: bool = False) -> None:
         """Wait until `grant` chooses the calling task."""
@@ -417,7 +426,9 @@ class Budget(trio.abc.Instrument):
         self._thread_done = trio.Event()
         self._tickets: dict[Task, Ticket] = {}
         self._batch = trio.lowlevel.ParkingLot()
-        self._is_batch_open = False
+        self._batch_window: trio.CancelScope | None = None
+        self._batch_stoppers = 0  # The tasks in `without_batches`.
+        self._turns_granted = trio.lowlevel.ParkingLot()
         self.spent_seconds, self._spent_until = 0.0, -math.inf
         self._slice_left = 0.0
         self._screened, self._round_ends = 0, -math.inf
@@ -470,15 +481,38 @@ class Budget(trio.abc.Instrument):
 
     async def wait_for_batch(self) -> None:
         """In a crowd, wait up to `BATCH_WINDOW_SECONDS` for the other tasks that call this."""
-        if self._is_batch_open:
+        if self._batch_window is not None:
             await self._batch.park()
-        elif self.is_crowded:
-            self._is_batch_open = True
+        elif self.is_crowded and not self._batch_stoppers:
             try:
-                await trio.sleep(BATCH_WINDOW_SECONDS)
+                with trio.move_on_after(BATCH_WINDOW_SECONDS) as self._batch_window:
+                    await trio.sleep_forever()
             finally:
-                self._is_batch_open = False
+                self._batch_window = None
                 self._batch.unpark_all()
+
+    @contextmanager
+    def without_batches(self) -> Iterator[None]:
+        """Release the tasks in `wait_for_batch`, and start no batch within the context."""
+        if self._batch_window is not None:
+            self._batch_window.cancel()
+        self._batch_stoppers += 1
+        try:
+            yield
+        finally:
+            self._batch_stoppers -= 1
+
+    async def yield_to_seats(self) -> None:
+        """Wait until no seat waits for a turn any more, but at most for `YIELD_SECONDS_MAX`."""
+        quiet_passes = 0
+        with trio.move_on_after(YIELD_SECONDS_MAX):
+            while quiet_passes < QUIET_PASSES:
+                if self._turns.has_waiting(Part.SEATS):
+                    quiet_passes = 0
+                    await self._turns_granted.park()
+                else:
+                    quiet_passes += 1
+                    await trio.lowlevel.checkpoint()
 
     def submit(self, client: Client, job: Job, *, goes_ahead: bool = False) -> None:
         """Run `job` in a turn of `client`, and charge it that time. See `next_turn`."""
@@ -563,6 +597,7 @@ class Budget(trio.abc.Instrument):
                     self._charge(client, TURN_SECONDS, TURN_SECONDS)
                 else:
                     self._run_job(client, job)
+            self._turns_granted.unpark_all()
 
     def _run_job(self, client: Client, job: Job) -> None:
         self._stopwatch.start()

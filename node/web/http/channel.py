@@ -74,12 +74,14 @@ class Channel(ABC):
         ticket: That of the task which calls `receive`. Evicting it closes the channel.
         own_bytes: Its memory while it is idle.
         on_drained: Is called when `is_behind` has become false.
+        is_urgent: Returns True if its input is not to wait for the batch of a crowd.
     """
 
     def __init__(self, ticket: Ticket) -> None:
         """Create a channel, which belongs to the ticket's client until `hold` names another."""
         self.ticket, self.own_bytes = ticket, SOCKET_BYTES
         self.on_drained: Callable[[], None] = lambda: None
+        self.is_urgent: Callable[[], bool] = lambda: False
         self.liveness = Liveness()
         self._session_bytes = 0
         self._is_lasting = False

@@ -282,7 +282,7 @@ class WebSocket(Channel):
             raise self._end(CloseCode.GOING_AWAY)
         self._received_at = trio.current_time()
         self.liveness.pinged_at = None
-        if len(data) < READ_BYTES:  # A long message waits only once.
+        if len(data) < READ_BYTES and not self.is_urgent():  # A long message waits only once.
             await self._budget.wait_for_batch()
         await self._take_turn()
         self._input.feed_data(data)

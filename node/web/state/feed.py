@@ -6,11 +6,11 @@ Neither grows with the number of players. A guest is identified by an identity k
 
 import weakref
 from collections import deque
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property, lru_cache
 from itertools import count
-from typing import Any
+from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
 import trio
@@ -34,6 +34,7 @@ from node.game.felt import (
     static_box_labels,
 )
 from node.game.params import GUESTS_MAX, decode_params
+from node.game.receipts import RollResult
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules
 from node.lifecycle.node import AtTable, Node, Starting
 from node.lifecycle.open_table import OpenTable
@@ -52,7 +53,7 @@ from node.views.needs import needs_of
 from node.views.table import PlayerView, RollView, TableView, TopWin, session_of
 from node.web.http.budget import NextTurn
 from node.web.http.channel import Message, Piece
-from node.web.state.messages import TableMessage
+from node.web.state.messages import DiceMessage, TableMessage
 from node.web.state.patches import BY_SLOT, Json, apply_patch, assemble, make_patch
 from node.web.state.proofs import AccountProof, BlockReply, TableProofs
 from node.web.state.service import ServiceStatus, founding_keys, service_status
@@ -63,6 +64,10 @@ BATCH_SECONDS = 0.2
 """Longest time for which updates are batched before they are sent. A roll is sent immediately."""
 LARGE_CROWD = 500
 """Beyond this many members, building and sending updates would take most of a node's time."""
+DICE_FIRST_MEMBERS = LARGE_CROWD
+"""Beyond this many members, the last state comes long after the first, so the dice go ahead."""
+DICE_SECONDS_MAX = 0.5
+"""The longest that sending the dice may hold up the states, which have the dice too."""
 LARGE_BATCH_SECONDS = 0.5
 """`BATCH_SECONDS` in a large crowd."""
 LARGE_STALE_SECONDS = 10
@@ -91,6 +96,9 @@ _OWNERS_FIELDS = (
     "pending", "offer", "offer_text", "removed_names", "next_game", "addresses", "asks_for_hall",
 )  # fmt: skip
 """The fields of a `TableView` that the owner's seat replaces as they are."""
+
+SendDice: TypeAlias = Callable[[DiceMessage], Awaitable[None]]
+"""A function that sends a message to all viewers of one server."""
 
 
 class PageState(msgspec.Struct, frozen=True, kw_only=True):
@@ -287,6 +295,16 @@ def _headline(state: PageState) -> object:
     )  # fmt: skip
 
 
+def _has_dice(table: OpenTable, roll: DiceRevealed | RollResult) -> bool:
+    """Return True if `table` has rolled these dice. An event may be from the table before it."""
+    known: list[DiceRevealed | RollResult] = [*table.runtime.replica.early_dice.by_session.values()]
+    known += reversed(table.runtime.rolls)
+    return bool(roll.dice) and any(
+        (each.serial, each.number, each.dice) == (roll.serial, roll.number, roll.dice)
+        for each in known
+    )
+
+
 class _Document(dict[str, Any]):
     """A JSON object to which a weak reference can be made."""
 
@@ -402,6 +420,14 @@ class TablePart:
         return PlayersPage(len(slots), tuple(ranked))
 
 
+class NextRoll(NamedTuple):
+    """The roll `number` of the session in the slot `session`, at the table with the id `chain`."""
+
+    chain: str
+    session: int
+    number: int
+
+
 class Viewer(msgspec.Struct):
     """The encoder of one live socket's `TableMessage`s, with what it has sent.
 
@@ -410,6 +436,7 @@ class Viewer(msgspec.Struct):
         table: Returns the `TablePart.document` with this `version`, unless that is forgotten.
         basis: The values from which `seat` was computed.
         place: Changes when the viewer gains or loses a seat, or the node changes tables.
+        own_roll: The next roll, if the last state has shown a guest that they are the shooter.
     """
 
     member: bytes = b""
@@ -418,6 +445,7 @@ class Viewer(msgspec.Struct):
     seat: Json = {}
     basis: object = None
     place: object = None
+    own_roll: NextRoll | None = None
 
     @property
     def seat_bytes(self) -> int:
@@ -470,7 +498,8 @@ class TableFeed:
         # These two are built on demand, and kept until the next update.
         self._parts: dict[tuple[OpenTable, int], TablePart] = {}  # By session.
         self._requests: dict[str, JoinRequestView] | None = None
-        self._watchers: dict[bytes, dict[Callable[[], None], None]] = {}  # By member.
+        self._watchers: dict[bytes, dict[Callable[[], None], SendDice | None]] = {}  # By member.
+        self._sent_dice: dict[int, tuple[str, int, int]] = {}  # The last roll, by session slot.
         self._woken_at: dict[bytes, float] = {}  # For the members in `_watchers`.
         self._headline: object = None  # As of the last heartbeat.
         self._actors: list[int] = []  # The slots that have acted since the last update.
@@ -532,12 +561,32 @@ class TableFeed:
             match event:
                 case BlockExecuted(result=result):
                     self._actors += (slot for slot, _, _ in result.actions)
+                    for roll in result.rolls:
+                        await self._send_dice(roll, result.height)
                     if result.rolls:
                         self._broadcast_now()
+                case DiceRevealed() if self._member_count > DICE_FIRST_MEMBERS:
+                    await self._send_dice(event, event.height)
+                    self._schedule_update()  # The payouts follow soon, and then go to everybody.
                 case DiceRevealed() | StageChanged():
                     self._broadcast_now()
                 case _:
                     self._schedule_update()
+
+    async def _send_dice(self, roll: DiceRevealed | RollResult, height: int) -> None:
+        """Send a large crowd the dice of a roll, unless they have been sent."""
+        table = self.node.table
+        if self._member_count <= DICE_FIRST_MEMBERS or table is None or not _has_dice(table, roll):
+            return
+        chain = table.runtime.table.chain_id.hex()
+        if self._sent_dice.get(roll.session) == (chain, roll.serial, roll.number):
+            return
+        self._sent_dice[roll.session] = chain, roll.serial, roll.number
+        message = DiceMessage(chain, height, roll.session, roll.serial, roll.number, roll.dice)
+        senders = {send: None for each in self._watchers.values() for send in each.values() if send}
+        with trio.move_on_after(DICE_SECONDS_MAX):
+            for send in senders:
+                await send(message)
 
     def _broadcast_now(self) -> None:
         self._broadcast_at, self._headline = 0, None
@@ -592,9 +641,14 @@ class TableFeed:
                 self._woken_at[member] = now
                 wake()
 
-    def watch(self, member: bytes, wake: Callable[[], None]) -> None:
-        """Call `wake` whenever `next_message` may have news for `member`, until `unwatch`."""
-        self._watchers.setdefault(member, {})[wake] = None
+    def watch(
+        self, member: bytes, wake: Callable[[], None], send_dice: SendDice | None = None
+    ) -> None:
+        """Call `wake` whenever `next_message` may have news for `member`, until `unwatch`.
+
+        In a large crowd, `send_dice` is called once for each roll, however many watchers share it.
+        """
+        self._watchers.setdefault(member, {})[wake] = send_dice
         self._woken_at.setdefault(member, trio.current_time())
 
     def unwatch(self, member: bytes, wake: Callable[[], None]) -> None:
@@ -675,6 +729,8 @@ class TableFeed:
         slot = replica.final.membership.slot_of(key_id(member)) if member else replica.player
         part = self._part(table, -1 if slot is None else slot)
         view = part.state.view
+        is_shooter = member and slot == view.shooter
+        viewer.own_roll = NextRoll(view.chain, view.session, view.rolls + 1) if is_shooter else None
         if slot is None or slot >= len(view.players):
             viewer.basis, viewer.place = None, view.chain
             return part, self._applicants_seat(table, member) if member else self._private(

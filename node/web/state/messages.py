@@ -83,6 +83,27 @@ class TableMessage(msgspec.Struct, frozen=True, tag="table"):
     key: str = ""
 
 
+class DiceMessage(msgspec.Struct, frozen=True, tag="dice"):
+    """The dice of a roll, which a large crowd gets ahead of the states with its payouts.
+
+    They have no proof, like a view's `early_roll`.
+
+    Attributes:
+        chain: The table id in hexadecimal.
+        height: The final block that has closed the betting, or else the one that has paid the roll.
+        session: The session's slot.
+        serial: The session's serial number.
+        number: The number of the roll in its session, from 1.
+    """
+
+    chain: str
+    height: int
+    session: int
+    serial: int
+    number: int
+    dice: tuple[int, ...]
+
+
 class ReplyMessage(msgspec.Struct, frozen=True, tag="reply"):
     """The result of the request `id`."""
 
@@ -116,5 +137,5 @@ class Heartbeat(msgspec.Struct, frozen=True, tag="heartbeat"):
 
 
 NodeMessage: TypeAlias = (
-    AppMessage | TableMessage | ReplyMessage | ErrorMessage | JoinMessage | Heartbeat
+    AppMessage | TableMessage | DiceMessage | ReplyMessage | ErrorMessage | JoinMessage | Heartbeat
 )

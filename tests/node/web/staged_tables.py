@@ -38,6 +38,7 @@ STAGED_NODE_JS = """(() => {
     states.push(type === "app" ? { type, state } : { type, patch: state, reset });
     push(states.at(-1));
   };
+  window.push = push;
   window.posted = [];
   window.holdsReplies = false;
   window.WebSocket = class {
@@ -73,9 +74,10 @@ STAGED_NODE_JS = """(() => {
   window.vibrations = [];
   navigator.vibrate = (pattern) => vibrations.push([pattern].flat()[0]);
 })()"""
-"""Replaces the network. `sendEvent` sends a state, and `posted` lists what the page submits.
+"""Replaces the network. `sendEvent` sends a state, and `push` any message.
 
-Every request fails at once. With `holdsReplies`, a tap instead waits for a call of `reply`.
+`posted` lists what the page submits. Every request fails at once.
+With `holdsReplies`, a tap instead waits for a call of `reply`.
 """
 Open = Callable[..., Page]
 LOBBY = LobbyState(

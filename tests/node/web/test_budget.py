@@ -418,3 +418,14 @@ async def test_only_a_crowds_work_is_batched(
         for at_ms in 0, 30, 60, 150:
             nursery.start_soon(tap, at_ms)
     assert started_ms == expected_ms
+
+
+async def test_seat_that_floods_holds_up_a_yielding_task_only_briefly(
+    autojump_clock: MockClock,
+) -> None:
+    budget = Budget(KB)
+    await budget.yield_to_seats()
+    assert autojump_clock.current_time() == 0
+    budget.submit(Client(Part.SEATS, "flood"), lambda: None)  # It waits, since no turn is granted.
+    await budget.yield_to_seats()
+    assert autojump_clock.current_time() == limits.YIELD_SECONDS_MAX

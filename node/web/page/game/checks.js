@@ -16,6 +16,11 @@ import { outcomeOf } from "./rolls.js";
 
 /** @typedef {{chain: string, descriptor: Bytes, validatorSet: ValidatorSet, first: Validators}} GuestTable */
 
+/**
+ * @typedef {BlockId & {number: number, dice: number[], session: number, serial?: number,
+ *   server: Server}} EarlyRoll
+ */
+
 const VERIFIED_REDRAW_MS = 150;
 
 /** What the page has verified so far. Only this module writes it. */
@@ -37,7 +42,7 @@ export const checks = {
   /**
    * The dice that a node has shown and whose settlement has not arrived, oldest first.
    *
-   * @type {(BlockId & {number: number, dice: number[], session: number, serial?: number})[]}
+   * @type {EarlyRoll[]}
    */
   earlyRolls: [],
   /**
@@ -130,13 +135,17 @@ async function verifyValidators(verified, state) {
  * Early dice have no proof. They are compared with the settled roll, which `verifyRecentRolls`
  * verifies. They stay on the page if the node restarts or another node takes over. They also bind
  * a table that continues from the block at which they were shown, or from a later one.
+ *
+ * @param {Api<"DiceMessage">} [message] The next roll, which may be ahead of the state.
  */
-export function trackEarlyRoll() {
-  const { chain, recentRolls, view } = game;
-  const { session, height } = view;
+export function trackEarlyRoll(message) {
+  const { chain, recentRolls, server, view } = game;
+  const { session } = view;
+  const { height } = message ?? view;
+  const received = message ?? view.early_roll;
   // The serial number of a settled roll is verified, so it takes precedence.
-  const serial = (recentRolls.at(-1) ?? view.early_roll)?.serial;
-  const next = { number: game.view.rolls + 1, dice: view.early_roll?.dice };
+  const serial = (recentRolls.at(-1) ?? received)?.serial;
+  const next = { number: game.view.rolls + 1, dice: received?.dice };
   /** @param {{number: number}} roll */
   const shownAs = ({ number }) =>
     checks.earlyRolls.find(
@@ -145,10 +154,10 @@ export function trackEarlyRoll() {
         roll.number === number &&
         (serial === undefined ? roll.session === session : roll.serial === serial),
     );
-  if (game.rolling && next.dice && !shownAs(next))
+  if ((message || game.rolling) && next.dice && !shownAs(next))
     checks.earlyRolls = [
       ...checks.earlyRolls,
-      { ...next, dice: next.dice, chain, height, session, serial },
+      { ...next, dice: next.dice, chain, height, session, serial, server },
     ].slice(-historyRolls());
   /** @param {{number: number, dice?: number[]}} roll */
   const differs = (roll) =>
@@ -157,6 +166,8 @@ export function trackEarlyRoll() {
   const settled = recentRolls.map(shownAs);
   checks.earlyRolls = checks.earlyRolls.filter((roll) => !settled.includes(roll));
   const early = shownAs(next);
+  // A state can be older than the dice. Another server's word must not keep the guest from betting.
+  if (early?.server === server && view.height < early.height && !view.ended) game.rolling = true;
   game.earlyRoll = early
     ? { ...early, game: game.game, outcome: outcomeOf(early.dice, game.pointNumbers, game.point) }
     : null;

@@ -35,6 +35,7 @@ const BARE_TABLE = /** @type {App} */ ({ stage: "table" });
 /**
  * @typedef {object} TableListener
  * @property {(state: TableState) => void} onState It may throw an Error to reject the state.
+ * @property {(dice: Api<"DiceMessage">) => void} onDice Called with dice that precede their state.
  * @property {(message: string) => void} onDisconnect Called with the reason, which may be "".
  * @property {() => void} onReplaced Called when a newer tab takes over.
  */
@@ -80,6 +81,7 @@ class Connection {
         },
         onApp: (app) => this.#onApp(socket, app),
         onTable: (state) => this.#onTable(socket, state),
+        onDice: (dice) => tableListener?.onDice(dice),
         onAlive: () => this.#onAlive(socket),
         onClose: (failure) => {
           connection = new Connection();

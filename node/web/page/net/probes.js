@@ -53,6 +53,7 @@ export const tryPublicLink = () =>
         socket.close();
       },
       onTable() {},
+      onDice() {},
       onAlive() {},
       onClose: ({ code }) => resolve(code === "needs_link" ? "refused" : "unanswered"),
     });

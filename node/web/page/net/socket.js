@@ -17,6 +17,7 @@ export const NO_ANSWER = Object.freeze({ error: "" });
  * @property {() => void} onOpen
  * @property {(app: App) => void} onApp
  * @property {(state: PageState) => void} onTable Called with the complete state after each patch.
+ * @property {(dice: Api<"DiceMessage">) => void} onDice Called only after a state of the table.
  * @property {() => void} onAlive Called after each message, which may be only a heartbeat.
  * @property {(failure: Failure & {code?: string}) => void} onClose Only a node's refusal has a code.
  */
@@ -167,6 +168,8 @@ export class LiveSocket {
         return this.#listener.onApp(message.state);
       case "table":
         return this.#applyPatch(message);
+      case "dice":
+        return this.hasTable ? this.#listener.onDice(message) : undefined;
       case "reply":
         return this.#settle(message.id, message.result);
       case "error":

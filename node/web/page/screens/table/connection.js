@@ -102,7 +102,21 @@ export function connect({ comesFromLobby, onGuestUpdate }) {
     guest.stopAsking();
     redraw();
   };
-  followTable({ onState: (next) => onState(next, onGuestUpdate), onDisconnect, onReplaced });
+  followTable({
+    onState: (next) => onState(next, onGuestUpdate),
+    onDice,
+    onDisconnect,
+    onReplaced,
+  });
+}
+
+/** @param {Api<"DiceMessage">} message It counts only as the next roll of the page's session. */
+function onDice(message) {
+  if (game?.chain !== message.chain || game.view.session !== message.session) return;
+  const serial = game.recentRolls.at(-1)?.serial ?? message.serial;
+  if (serial !== message.serial || game.view.rolls + 1 !== message.number) return;
+  trackEarlyRoll(message);
+  redraw();
 }
 
 /** @param {TableState} next @param {() => void} onGuestUpdate */
