@@ -24,6 +24,7 @@ class Founding(msgspec.Struct, frozen=True):
         phones: The names of the phones on the screen.
         warns: The screen said that final bets may be lost.
         keeps_stacks: The player chose that a new game keeps the stacks, or the screen said so.
+        latecomers: The computers that join after the start, or replace those who are left out.
     """
 
     computers: Collection[str]
@@ -32,6 +33,7 @@ class Founding(msgspec.Struct, frozen=True):
     phones: Collection[str] = ()
     warns: bool = False
     keeps_stacks: bool = False
+    latecomers: Collection[str] = ()
 
 
 class Consents:
@@ -84,7 +86,10 @@ class Consents:
         left_out = {name for click in recent for name in click.without}
         for click in reversed(self._unsigned):
             screens = [{*each.computers} for each in (recent if click.without else [click])]
-            is_shown = any(shown - left_out <= signers <= (shown or signers) for shown in screens)
+            stand_ins = {*click.latecomers} if click.without else set()
+            is_shown = any(
+                shown - left_out <= signers <= (shown or signers) | stand_ins for shown in screens
+            )
             if click.continues and is_shown and signers.isdisjoint(click.without):
                 self._unsigned.remove(click)
                 self.signed[descriptor] = click

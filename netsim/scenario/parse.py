@@ -341,8 +341,9 @@ def _validate_tier(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield f"$.{key}", f"{subject} tier {' or '.join(tiers)}"
     if scenario.link.nat and scenario.link.transport != "udp":
         yield "$.link.nat", "NAT hole punching needs transport udp"
-    if tier == "node" and scenario.table_size > MEMBERS_MAX:
-        yield "$.nodes.count", f"{scenario.table_size} nodes exceed a real table's {MEMBERS_MAX}"
+    if tier == "node" and scenario.table_size > MEMBERS_MAX and not scenario.table.lobby:
+        problem = f"{scenario.table_size} nodes exceed a table's {MEMBERS_MAX} founders"
+        yield "$.nodes.count", f"{problem}: set table.lobby, so that the others join later"
     if tier == "process":
         if scenario.table_count > 1:
             yield "$.nodes.table_size", "tier process supports only one table"

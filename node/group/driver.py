@@ -263,11 +263,7 @@ class Driver:
     def _store_founded(self, founded: StoreFoundedTable) -> None:
         """Approve the devices of a table that this node has founded, and then store the table."""
         group, table = self.group, founded.table
-        has_owner = group.player.unattended is None  # A server stores nothing about its visitors.
-        founders = (Entry.of(m) for m in table.descriptor.members if m.identity != group.identity)
-        roster = group.roster.approve((*(founded.phones if has_owner else ()), *founders))
-        group.set_roster(roster.forget(decode_params(table.descriptor.params).barred))
-        group.recognize(founded.new if has_owner else ())
+        self._approve(table, founded.screen)
         book = self._address_book(table)
         if self._runtime is not None and table.descriptor.continues:
             for entry in self._runtime.book.entries():  # The new table dials those who are absent.
@@ -277,10 +273,22 @@ class Driver:
         book.announce(group.player.keys.identity, self._role.own.addresses, FOUNDING_MS)
         store_new_table(group.player.data_dir, table, internet=group.next_internet)
 
+    def _approve(self, table: Table, screen: Screen) -> None:
+        """Approve the founders of `table`, and the other devices on the screen of the click."""
+        group = self.group
+        has_owner = group.player.unattended is None  # A server stores nothing about its visitors.
+        members = (*table.descriptor.members, *(each.member for each in screen.latecomers))
+        computers = (Entry.of(member) for member in members if member.identity != group.identity)
+        roster = group.roster.approve((*(screen.phones if has_owner else ()), *computers))
+        group.set_roster(roster.forget(decode_params(table.descriptor.params).barred))
+        group.recognize(screen.new if has_owner else ())
+
     def _store_joined(self, joined: StoreJoinedTable) -> None:
         """Store a running table, and count the result that came with its offer."""
         group, table, offer, own = self.group, joined.table, joined.offer, self._role.own
         data_dir = group.player.data_dir
+        if joined.screen is not None:
+            self._approve(table, joined.screen)
         if offer is not None and offer.meeting is not None:  # The node may have left it earlier.
             with trying_to(f"delete {(mark := data_dir.table_dir(table.chain_id).superseded)}"):
                 mark.unlink(missing_ok=True)

@@ -165,7 +165,7 @@ class Answer(Record, frozen=True):
     The request has `approvals` of the `needed` approvals by validators. `refusal` is worded for the
     applicant to read. `members` lists the table's members in slot order, and is sent only once the
     applicant is a member. With `code` and its values `name` and `count`, the applicant can show the
-    refusal in its player's language.
+    refusal in its player's language. Without a refusal, `code` can say why the applicant waits.
     """
 
     approvals: Uint = 0

@@ -12,6 +12,7 @@ from node.group.admission.policy import Admission, AdmissionFacts
 from node.group.next_table.commands import Agree, Command
 from node.group.next_table.effects import StoreFoundedTable, StoreSignatures
 from node.group.next_table.facts import Facts, HostFacts, JoinerFacts, PeerLink, TableFacts
+from node.group.next_table.lobby import Screen
 from node.group.next_table.lobby_screen import GRACE_MS
 from node.group.next_table.machine import NextTable
 from node.group.next_table.outgoing import presence_for
@@ -185,7 +186,7 @@ class _Node:
             match effect:
                 case StoreSignatures(signatures):
                     self.signatures = signatures
-                case StoreFoundedTable(table, phones):
+                case StoreFoundedTable(table, Screen(phones=phones)):
                     assert table.validate() is None
                     self.roster.approve((*phones, *map(Entry.of, table.descriptor.members)))
                 case _:

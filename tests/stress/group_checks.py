@@ -56,6 +56,7 @@ class PlayerRecord:
         signed_move: The table that continues a game, if that click has led to a signature of one.
         sent: The signature that the node has sent last since that click, or b"".
         accepted: The chain ids of the tables whose offers the player has accepted.
+        followed: The founders on the screen of a click that has latecomers, until joining ends.
         moves: The moves whose signatures bind the node, by the id of the table that they leave.
     """
 
@@ -68,6 +69,7 @@ class PlayerRecord:
     signed_move: Descriptor | None = None
     sent: bytes = b""
     accepted: list[bytes] = field(default_factory=list)
+    followed: set[bytes] = field(default_factory=set)
     moves: dict[bytes, list[Descriptor]] = field(default_factory=dict)
 
     def press(self, screen: Screen, terms: Terms, without: Collection[bytes], rolls: int) -> None:
@@ -84,9 +86,10 @@ class PlayerRecord:
             shown = [computer.identity for computer in screen.computers]
             self.left_out = [key for key in self.left_out if key not in shown]
         self.click, self.left_out = (screen, terms), [*self.left_out, *without]
-        kept = (c.member for c in screen.computers if c.identity not in self.left_out)
+        kept = (c.member for c in screen.all_computers if c.identity not in self.left_out)
         self.approved += (*map(Entry.of, kept), *screen.phones)
         self.rolls, self.signed_move, self.sent, self.accepted = rolls, None, b"", []
+        self.followed = {c.identity for c in screen.computers if screen.latecomers}
 
     def accept(self, chain_id: bytes) -> None:
         """Record that the player accepted the offer of another table, in place of any click."""
@@ -103,6 +106,8 @@ class PlayerRecord:
             self.click, self.left_out = None, []
         if not is_joining:
             self.accepted = []
+        if not (has_agreed or is_joining):
+            self.followed = set()
 
     def release(self, chain_id: bytes) -> None:
         """Record that a table plays on without the node, so that it may vote there again."""
@@ -113,9 +118,11 @@ class PlayerRecord:
         require(self.click, "consent: a node signs or moves without a click")
         require(rolls == self.rolls, "consent: a node signs or moves after a later roll")
 
-    def check_join(self, chain_id: bytes) -> None:
+    def check_join(self, chain_id: bytes, descriptor: Descriptor) -> None:
         """Check that the player wants to leave their table for the one with this id."""
-        require(chain_id in self.accepted, "consent: a node joins without an accepted offer")
+        is_followed = self.followed == {member.identity for member in descriptor.members}
+        is_wanted = chain_id in self.accepted or is_followed
+        require(is_wanted, "consent: a node joins without an accepted offer")
 
     def check_move(
         self, move: Descriptor, left: bytes, mark: Signatures | None, height: int

@@ -48,6 +48,7 @@ from node.group.next_table.facts import (
     TableFacts,
     present_members,
 )
+from node.group.next_table.lobby import Screen
 from node.group.next_table.lobby_screen import GRACE_MS
 from node.group.next_table.machine import CHANGES_MAX, Change, NextTable
 from node.group.next_table.move import OwnGame
@@ -446,7 +447,7 @@ class GroupNode:
                 disk.void[game_of(self.at.table)] = signatures.void
                 self._may_crash()
                 disk.marks[self.chain_id] = replace(signatures, void=())
-            case StoreFoundedTable(table, phones):
+            case StoreFoundedTable(table, Screen(phones=phones)):
                 self._check_move(table)
                 self._may_crash()
                 founders = (m for m in table.descriptor.members if m.identity != self.identity)
@@ -456,7 +457,7 @@ class GroupNode:
                 counts["continued" if table.descriptor.continues else "founded"] += 1
             case StoreJoinedTable(table, _, offer):
                 if self.is_honest and not self.host:
-                    self.player.check_join(table.chain_id)
+                    self.player.check_join(table.chain_id, table.descriptor)
                 if offer is not None and offer.meeting is not None:
                     disk.marks.pop(table.chain_id, None)
                     self.player.release(table.chain_id)

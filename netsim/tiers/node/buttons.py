@@ -157,8 +157,19 @@ def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Pres
     label += f" without {', '.join(without)}" if without else ""
     warns = warns_of_lost_bets(view, without)
     keeps_stacks = request.keep_stacks or says_stacks_are_kept(game.terms)
-    click = Founding(game.computers, without, continues, game.phones, warns, keeps_stacks)
-    return Press(button, label, request, founds=click, variants=variants)
+    latecomers = _latecomers(game.notes)
+    click = Founding(
+        game.computers, without, continues, game.phones, warns, keeps_stacks, latecomers
+    )
+    follows = game.computers if view.own.name in latecomers else ()
+    return Press(button, label, request, founds=click, follows=follows, variants=variants)
+
+
+def _latecomers(notes: Sequence[Text]) -> tuple[str, ...]:
+    """Return the computers of which a screen says that they join after the start."""
+    names = next((note.values["names"] for note in notes if note.code == "note_latecomers"), ())
+    assert isinstance(names, tuple), "the note lists names"
+    return tuple(map(str, names))
 
 
 def accept(view: TableView, offer: OfferView) -> Press:

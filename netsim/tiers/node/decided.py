@@ -73,9 +73,8 @@ class DecisionWatch:
         """Record a click, whose request is the `with` body."""
         decisions = self.decisions
         if (click := press.founds) is not None:
-            shown = [
-                name for name in (*click.computers, *click.phones) if name not in click.without
-            ]
+            named = (*click.computers, *click.latecomers, *click.phones)
+            shown = [name for name in named if name not in click.without]
             self._agreements.append(_Agreement(shown, decisions.subjects(Fact.REMOVED)))
             for name in shown:
                 decisions.allow(Decision(Fact.APPROVED, name))

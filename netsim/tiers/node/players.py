@@ -23,6 +23,7 @@ from node.control import requests as control
 from node.errors import NodeEndedError, OperatorError
 from node.lifecycle.node import NodeOptions
 from node.lifecycle.open_table import MakeRuntime
+from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.results.report import StandingsReport
@@ -314,6 +315,7 @@ class Player:
             return None
         expected = len(party.computers) + self._scenario.table.guests.count(self.computer.index)
         is_complete = len(lobby.players) >= expected - len(party.outcasts)
+        is_complete |= len(agreement.computers) == MEMBERS_MAX
         may_start = len(agreement.computers) > 1 or self._scenario.workload.whims
         if is_complete or (may_start and self._has_waited_too_long("arrivals")):
             start = control.StartGame(agreement.shown, agreement.without)

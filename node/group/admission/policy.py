@@ -22,14 +22,16 @@ from node.game.params import GUESTS_MAX, OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe, receipt_text
 from node.group.admission.addresses import Addresses
 from node.group.admission.credentials import Codes, PhoneRequest, SeatPass, pass_digest
+from node.group.admission.refusals import LOBBY_FULL_CODE
 from node.group.admission.request_queue import PendingRequest, Pool, RequestQueue, Standing, Waiting
 from node.group.presence import DECLINED_MAX, FORWARDED_MAX, Answer, Presence, SignedRequest
 from node.group.roster import Entry, Roster, stranger_note
 from node.replica.execution import MEMBER_OPERATIONS_MAX
-from node.replica.genesis import MEMBERS_MAX, Join
+from node.replica.genesis import Join
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import (
     JOIN_BYTES_MAX,
+    TABLE_VALIDATORS_MAX,
     Admit,
     Member,
     Membership,
@@ -56,14 +58,17 @@ ARRIVALS_MAX = PARTY_GUESTS_MAX
 HALL_ARRIVALS_MAX = 512
 """About as many phones as a hall seats in the second after which the others ask again."""
 WAITING_MAX = {
-    Pool.KNOWN_COMPUTERS: 24,
-    Pool.INVITED_COMPUTERS: MEMBERS_MAX,
+    Pool.KNOWN_COMPUTERS: TABLE_VALIDATORS_MAX,
+    Pool.INVITED_COMPUTERS: 30,
     Pool.UNINVITED_COMPUTERS: 8,
     Pool.ARRIVALS: ARRIVALS_MAX,
     Pool.RESTORES: 16,
     Pool.UNINVITED_PHONES: 8,
 }
-"""The most join requests in each pool. The lobby of a hall has a place for each phone."""
+"""The most join requests in each pool. The lobby of a hall has a place for each phone.
+
+All latecomers of a group ask at once. A first lobby holds about as many computers as one Wi-Fi.
+"""
 PHONE_REQUEST_MS = 30_000
 """How long a phone's join request stays listed after it was last repeated.
 
@@ -422,7 +427,24 @@ class Admission:
             for proposal in membership.join_requests
             if proposal.member.identity == identity
         )
-        return Answer(max(approvals, default=0), facts.approvals_needed(request.applicant))
+        answer = Answer(max(approvals, default=0), facts.approvals_needed(request.applicant))
+        if not request.applicant.guest and request in self.latecomers(facts):
+            return replace(answer, code=LOBBY_FULL_CODE)
+        return answer
+
+    def latecomers(self, facts: AdmissionFacts) -> list[PendingRequest]:
+        """Return the known and invited computers for which a lobby has no seat, oldest first.
+
+        They get a seat that becomes free, or else ask again at the running table.
+        """
+        if not facts.seats:
+            return []
+        pools = map(self._queue.pool, (Pool.KNOWN_COMPUTERS, Pool.INVITED_COMPUTERS))
+        queued = sorted(itertools.chain(*pools), key=lambda waiting: waiting.arrival)
+        wanted = [
+            w.request for w in queued if request_id(w.request.applicant) not in self._declined
+        ]
+        return wanted[facts.seats - 1 :]
 
     def _read(self, facts: AdmissionFacts, signed: SignedRequest) -> PendingRequest | str:
         """Return the result of `request_of`, marked if it claims the place of another phone."""
@@ -618,8 +640,8 @@ class Admission:
             if applicant.replaces or request.claims_place:
                 return Text("join_seat_contested", {"name": name})
             return Text("join_name_in_use", {"name": name})
-        if applicant.guest or not facts.seats:
-            return ""
+        if applicant.guest or not facts.seats or facts.params.join_rule != JoinRule.CLOSED:
+            return ""  # Only a closed table cannot admit a computer after its start.
         pools = map(self._queue.pool, (Pool.KNOWN_COMPUTERS, Pool.INVITED_COMPUTERS))
         is_full = 1 + len(rivals(itertools.chain(*pools))) >= facts.seats
         return Text("join_lobby_full", {"count": facts.seats}) if is_full else ""
@@ -844,7 +866,9 @@ class Admission:
 
         Both lists are in order of arrival.
         """
+        self._follow(facts.roster)
         shown = {request.applicant.identity for request in self.requests(facts)}
+        shown -= {request.applicant.identity for request in self.latecomers(facts)}
         arrivals, uninvited = list[PendingRequest](), list[PendingRequest]()
         for request in self.waiting:
             if request.applicant.identity in shown:

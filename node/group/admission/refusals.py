@@ -11,6 +11,8 @@ REFUSAL_CODES = frozenset({
     "receipt_table_full",
 })  # fmt: skip
 """The only messages that a peer can select, so that it cannot imitate this node's own."""
+LOBBY_FULL_CODE = "progress_lobby_full"
+"""The code of an answer that is no refusal: the computer waits for the game to start."""
 
 
 def refusal_answer(reason: Wording) -> Answer:

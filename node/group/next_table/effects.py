@@ -10,10 +10,10 @@ from typing import TypeAlias
 
 import msgspec
 
+from node.group.next_table.lobby import Screen
 from node.group.next_table.offers import Offer
 from node.group.next_table.signatures import Signatures
 from node.group.next_table.states import State
-from node.group.roster import Entry
 from node.network.address_book import AddressEntry
 from node.storage.table_file import Table
 from node.texts import Wording
@@ -38,24 +38,24 @@ class StoreFoundedTable(msgspec.Struct, frozen=True):
 
     Attributes:
         table: The table.
-        phones: The phones that the click has approved. They join the roster with the founders.
-        new: The devices that the click has recognized as the people whose names they have.
+        screen: That of the click. Its phones and latecomers join the roster with the founders.
     """
 
     table: Table
-    phones: Sequence[Entry]
-    new: Sequence[Entry]
+    screen: Screen
 
 
 class StoreJoinedTable(msgspec.Struct, frozen=True):
     """Store a table that has admitted this node, and make it the current one (PROTOCOL 15.5).
 
-    `offer` is None if the node has followed an invite.
+    `offer` is None if the node has followed an invite. `screen` is that of a latecomer's click,
+    which approves the same devices as that of a founder.
     """
 
     table: Table
     members: Sequence[AddressEntry]
     offer: Offer | None = None
+    screen: Screen | None = None
 
 
 class ReopenTable(msgspec.Struct, frozen=True):

@@ -12,6 +12,7 @@ Clicks exist only in memory, so a node that restarts has agreed to nothing.
 from collections import defaultdict
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property, lru_cache
+from operator import attrgetter
 
 import msgspec
 from msgspec.structs import replace
@@ -35,6 +36,8 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         terms: The terms of the game that the host or another player proposes, or None.
         computers: The computers that would start the table, sorted by identity key.
+        latecomers: The computers for which the descriptor has no room. They join the table once it
+            has started, and the player lets them in by agreeing.
         phones: The phones that the player lets in by agreeing.
         barred: The devices that this player has approved, but that other players who would start
             the table have removed.
@@ -48,6 +51,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
 
     terms: Terms | None = None
     computers: tuple[Computer, ...]
+    latecomers: tuple[Computer, ...] = ()
     phones: tuple[Entry, ...] = ()
     barred: tuple[Entry, ...] = ()
     stacks: tuple[tuple[bytes, int], ...] = ()
@@ -57,6 +61,11 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
     is_game_over: bool = False
 
     @property
+    def all_computers(self) -> tuple[Computer, ...]:
+        """The founders, and then the latecomers."""
+        return *self.computers, *self.latecomers
+
+    @property
     def id(self) -> str:
         """A hash of the proposed table as it is displayed to the player.
 
@@ -64,7 +73,7 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
         """
         named = (self.terms,) if self.terms else (), int(self.shows_draft), int(self.is_game_over)
         fields = (self.computers, self.phones, self.barred, self.stacks, self.other_table, *named)
-        return digest("screen", encode((*fields, self.new)))[:16].hex()
+        return digest("screen", encode((*fields, self.new, self.latecomers)))[:16].hex()
 
 
 class Click(msgspec.Struct, frozen=True, kw_only=True):
@@ -118,6 +127,8 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         may_sign: False while it is too early for this node to sign any table.
         devices: Those that would play in a new game, and are marked if they are new.
         members: Those of an unfinished game. A table that continues it removes whom it bars.
+        validators: The identity keys of the stopped table's validators.
+        gone_ahead: The identity keys of the computers that have just founded a full table.
     """
 
     facts: Facts
@@ -133,6 +144,8 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     may_sign: bool = True
     devices: Sequence[Entry] = ()
     members: Sequence[Entry] = ()
+    validators: Collection[bytes] = ()
+    gone_ahead: Collection[bytes] = ()
 
     @property
     def identity(self) -> bytes:
@@ -195,7 +208,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         listed = () if self.click is None else self.click.listed.values()
         return [
             computer.identity
-            for computer in (*screen.computers, *listed)
+            for computer in (*screen.all_computers, *listed)
             if computer.identity != self.identity and Entry.of(computer.member).has_name(name)
         ]
 
@@ -230,12 +243,15 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
                 screen = old.screen
             elif screen.shows_draft:  # It may lack a friend.
                 left_out += old.listed
-        computers = [c for c in screen.computers if c.identity not in {*without} - {self.identity}]
-        kept = {computer.identity for computer in computers} | {self.identity}
+        if unwanted := {*without} - {self.identity}:  # Latecomers take the places that this frees.
+            screen = self.seating(
+                screen, (c for c in screen.all_computers if c.identity not in unwanted)
+            )
+        kept = {computer.identity for computer in screen.all_computers} | {self.identity}
         left_out = [key for key in dict.fromkeys(left_out) if key not in kept][:LEFT_OUT_MAX]
         new = tuple(entry for entry in screen.new if entry.identity not in left_out)
         return Click(
-            screen=replace(screen, computers=tuple(computers), new=new),
+            screen=replace(screen, new=new),
             consent=Consent(terms, nonce, int(is_proposal), tuple(left_out)),
             rolls=self.facts.table.rolls if self.facts.is_at_table else 0,
             draft=None if old is None else old.draft,
@@ -271,6 +287,28 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     # Who founds the table.
 
+    def split(self, computers: Iterable[Computer]) -> tuple[list[Computer], list[Computer]]:
+        """Return the founders among `computers` and the latecomers, each sorted by identity key.
+
+        The stopped table's validators come first, because only they can vouch for its final bets.
+        Then come those that want to vote. Every node at that table finds the same order.
+        """
+        ranked = sorted(
+            computers, key=lambda c: (c.identity not in self.validators, not c.votes, c.identity)
+        )
+        by_key = attrgetter("identity")
+        return sorted(ranked[:MEMBERS_MAX], key=by_key), sorted(ranked[MEMBERS_MAX:], key=by_key)
+
+    def seating(self, screen: Screen, computers: Iterable[Computer]) -> Screen:
+        """Return `screen` with `computers` as its founders and latecomers, without addresses."""
+        founders, latecomers = self.split(replace(each, addresses=()) for each in computers)
+        return replace(screen, computers=tuple(founders), latecomers=tuple(latecomers))
+
+    @property
+    def is_founder(self) -> bool:
+        """False if the next table has no room for this node among its founders."""
+        return self.identity in self.required_click.listed
+
     @cached_property
     def consents(self) -> dict[bytes, Consent]:
         """The consents of the peers that have agreed to the terms of the click, by identity key."""
@@ -302,7 +340,8 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
                 if self._may_add(computer.identity, computer.member.nickname):
                     listed.setdefault(computer.identity, computer)
         listed[self.identity] = self.facts.own
-        return dict(sorted(listed.items())[:MEMBERS_MAX])
+        founders, _ = self.split(listed.values())
+        return {computer.identity: computer for computer in founders}
 
     def _may_add(self, identity: bytes, name: str) -> bool:
         is_left_out = identity in self.required_click.consent.left_out
@@ -416,6 +455,26 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         params = self.acceptable_params(draft)
         return params is not None and not self.differences(draft, params)
 
+    def covers_as_latecomer(self, table: Descriptor) -> bool:
+        """Return True if the player has agreed to join `table` once the others have founded it."""
+        click = self.required_click
+        is_latecomer = any(each.identity == self.identity for each in click.screen.latecomers)
+        params = self._agreed_params(table) if is_latecomer else None
+        return params is not None and not self.differences(table, params)
+
+    def _agreed_params(self, draft: Descriptor) -> GameParams | None:
+        """Return the parameters of `draft` if it has the click's terms and bars whom it must."""
+        terms = self.required_click.terms
+        if not has_rules(draft, terms):
+            return None
+        params = decode_params(draft.params)
+        is_agreed = (
+            draft.group == self.facts.group
+            and Terms(draft.name, terms.params, draft.keeps_stacks, draft.continues) == terms
+            and {*self.facts.roster.removed_ids} <= {*params.barred}
+        )
+        return params if is_agreed else None
+
     def acceptable_params(self, draft: Descriptor) -> GameParams | None:
         """Return the game parameters of `draft`, or None if this node must not sign `draft`.
 
@@ -426,18 +485,14 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         terms = consent.terms
         if (own.member, consent.nonce) not in zip(draft.members, draft.nonces, strict=False):
             return None
-        if not has_rules(draft, terms):
+        if (params := self._agreed_params(draft)) is None:
             return None
-        params = decode_params(draft.params)
         votes = draft.members.index(own.member) in draft.validators
         linked = (self.peers.get(member.identity) for member in draft.members)
         founders = (own, *(peer.sender for peer in linked if peer is not None))
         is_acceptable = (
             _validate_descriptor(draft) is None
-            and draft.group == self.facts.group
-            and Terms(draft.name, terms.params, draft.keeps_stacks, draft.continues) == terms
             and (votes == own.votes or _all_must_vote(draft, founders))
-            and {*self.facts.roster.removed_ids} <= {*params.barred}
             and (not terms.continues or self.successor(draft) == draft)
             and not self.voiders(draft)
         )
@@ -520,6 +575,14 @@ def joined_lobby(facts: Facts, joiner: JoinerFacts, click: Click | None) -> Lobb
         facts=facts, click=click, peers=peers, present=present, fixed_host=host,
         closing_stacks=joiner.closing_stacks, devices=devices,
     )  # fmt: skip
+
+
+def has_founded_without(presence: Presence, identity: bytes) -> bool:
+    """Return True if the sender is moving to a full table that `identity` has not founded."""
+    for table in presence.table:
+        founders = {member.identity for member in table.descriptor.members}
+        return len(founders) == MEMBERS_MAX and identity not in founders
+    return False
 
 
 def _draft_of(host: bytes, consents: Mapping[bytes, Consent], nonce: bytes) -> Descriptor | None:

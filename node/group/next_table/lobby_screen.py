@@ -11,7 +11,6 @@ from node.group.next_table.facts import HostFacts
 from node.group.next_table.lobby import Lobby, Screen
 from node.group.presence import Computer, LobbyDescription
 from node.group.roster import Entry, stranger_note
-from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import name_key
 from node.texts import Text, TextValue
 from node.views.lobby import Agreement
@@ -95,8 +94,11 @@ def _screen(lobby: Lobby, *, is_due: bool) -> tuple[Screen, list[Text]]:
             for slot, member in enumerate(draft.members)
         ]
         stacks = zip((member.identity for member in draft.members), draft.stacks, strict=True)
+        latecomers = lobby.required_click.screen.latecomers
         return Screen(
-            terms=lobby.required_click.terms, computers=_sorted(founders),
+            terms=lobby.required_click.terms,
+            computers=tuple(sorted(founders, key=lambda computer: computer.identity)),
+            latecomers=tuple(each for each in latecomers if each.member not in draft.members),
             barred=lobby.entries_among(params.barred), stacks=tuple(stacks),
             shows_draft=True, phones=present.phones, other_table=present.other_table,
             is_game_over=present.is_game_over,
@@ -110,7 +112,7 @@ def _screen(lobby: Lobby, *, is_due: bool) -> tuple[Screen, list[Text]]:
     peers = (lobby.peers[c.identity] for c in kept if c.identity in lobby.peers)
     removed = {removed for peer in peers for removed in peer.removed}
     barred = dict.fromkeys((*present.barred, *lobby.entries_among(removed)))
-    return replace(present, computers=_sorted(kept), barred=tuple(barred)), []
+    return lobby.seating(replace(present, barred=tuple(barred)), kept), []
 
 
 def _new_devices(lobby: Lobby, screen: Screen) -> tuple[Entry, ...]:
@@ -119,7 +121,7 @@ def _new_devices(lobby: Lobby, screen: Screen) -> tuple[Entry, ...]:
     A node that joins a lobby may lack the group's results, so it also marks unknown phones.
     """
     people, is_joining = lobby.facts.people, lobby.fixed_host not in {b"", lobby.identity}
-    computers = (Entry.of(computer.member) for computer in screen.computers)
+    computers = (Entry.of(computer.member) for computer in screen.all_computers)
     new = [entry for entry in computers if not lobby.facts.roster.knows(entry)] + [
         entry
         for entry in lobby.devices
@@ -165,6 +167,8 @@ def _waiting_for(lobby: Lobby, *, is_late: bool, differs: bool, has_signed: bool
     if lobby.fixed_host and not lobby.is_drafter:  # A joiner hears only from the host.
         is_refused = is_late and not (differs or has_signed)
         return [host] if is_refused else []
+    if not lobby.is_founder:  # The founders sign among themselves.
+        return [key for key in lobby.missing() if key not in lobby.gone_ahead]
     if (missing := lobby.missing()) or not (is_late and lobby.may_sign):
         return missing
     if draft is None and (out_of_step := lobby.out_of_step()):
@@ -191,8 +195,8 @@ def _notes(lobby: Lobby, screen: Screen) -> list[Text]:
     whom another player has removed, and unexpected opening stacks.
     """
     roster, people, texts, strangers = lobby.facts.roster, lobby.facts.people, [], []
-    shown = lobby.click.screen.computers if lobby.click else ()
-    for computer in screen.computers:
+    shown = lobby.click.screen.all_computers if lobby.click else ()
+    for computer in screen.all_computers:
         entry = Entry.of(computer.member)
         if computer.identity == lobby.identity or computer in shown or roster.knows(entry):
             continue
@@ -200,7 +204,7 @@ def _notes(lobby: Lobby, screen: Screen) -> list[Text]:
             texts.append(Text("note_is_this", {"name": entry.name, "note": note}))
         else:
             strangers.append(entry.name)
-    computers, namesakes = {Entry.of(c.member) for c in screen.computers}, list[str]()
+    computers, namesakes = {Entry.of(c.member) for c in screen.all_computers}, list[str]()
     for entry in screen.new:
         if entry not in computers or roster.knows(entry):
             (namesakes if people.has_name(entry.name) else strangers).append(entry.name)
@@ -220,10 +224,23 @@ def _notes(lobby: Lobby, screen: Screen) -> list[Text]:
         texts.append(Text("note_house", {"name": voters[0]}))
     elif 0 < len(voters) < len(screen.computers):
         texts.append(Text("note_voters", {"names": tuple(sorted(voters))}))
-    others = {entry.name for entry in screen.barred} - {c.member.nickname for c in screen.computers}
+    others = {entry.name for entry in screen.barred} - {
+        c.member.nickname for c in screen.all_computers
+    }
     if others and not screen.shows_draft:
         texts.append(Text("note_removed_elsewhere", {"names": tuple(sorted(others))}))
-    return texts + stack_notes(lobby, screen)
+    return texts + stack_notes(lobby, screen) + _latecomer_notes(lobby, screen)
+
+
+def _latecomer_notes(lobby: Lobby, screen: Screen) -> list[Text]:
+    """Return who joins only after the start, and what that means for this player."""
+    if not screen.latecomers:
+        return []
+    names = tuple(sorted(computer.member.nickname for computer in screen.latecomers))
+    texts = [Text("note_latecomers", {"names": names})]
+    if any(computer.identity == lobby.identity for computer in screen.latecomers):
+        texts.append(Text("note_you_are_latecomer"))
+    return texts
 
 
 def stack_notes(lobby: Lobby, screen: Screen) -> list[Text]:
@@ -247,12 +264,6 @@ def stack_notes(lobby: Lobby, screen: Screen) -> list[Text]:
     if wrong and terms.keeps_stacks and not lobby.closing_stacks:
         return [Text("note_stacks_unknown")]
     return [Text("note_stacks_differ", {"stacks": tuple(wrong)})] if wrong else []
-
-
-def _sorted(computers: Iterable[Computer]) -> tuple[Computer, ...]:
-    """Sort computers by identity key, keep the first `MEMBERS_MAX`, and drop their addresses."""
-    ordered = sorted(computers, key=lambda computer: computer.identity)[:MEMBERS_MAX]
-    return tuple(replace(computer, addresses=()) for computer in ordered)
 
 
 def _clashing(computers: Collection[Computer]) -> list[bytes]:

@@ -136,6 +136,8 @@ class NextTable:
                 return Change(Agreed(self._click(now, agree)), agree.reason)
             case Agreed() | Syncing() | Signed(), Cancel(reason):
                 return Change(Stopped(), reason)
+            case Agreed(click), None if agreed := now.agreed_offer:
+                return Change(Joining(agreed, now_ms + JOIN_MS, click), Reason.FOUNDED_BY_OTHERS)
             case Agreed(click) | Syncing(click) | Signed(click), None if (
                 withdrawn := now.withdrawal_reason(click)
             ):
@@ -177,8 +179,8 @@ class NextTable:
                 return Change(state, memory=memory.declining(now.offers.open, now_ms))
             case state, Reconsider():
                 return Change(state, memory=memory.reconsidering())
-            case Joining(offer), None if lapsed := now.lapse_reason(offer):
-                return Change(Stopped(), lapsed)
+            case Joining(offer, _, waiting), None if lapsed := now.lapse_reason(offer):
+                return Change(Stopped() if waiting is None else Agreed(waiting), lapsed)
             case Joining(offer, deadline_ms), None if now_ms >= deadline_ms:
                 return _fail_to_join(now, offer, Text("rejoin_not_admitted"))
             case Joining(offer), AbandonJoin(inviter, problem) if inviter == offer.inviter:
@@ -265,11 +267,11 @@ def _move_to_founded(now: Situation, table: Table) -> Change:
     """Move to a table that all founders have signed."""
     click = now.lobby.required_click
     if not table.descriptor.continues:
-        store = StoreFoundedTable(table, click.screen.phones, click.screen.new)
+        store = StoreFoundedTable(table, click.screen)
         return Change(Moved(table, click), Reason.ALL_SIGNED, [store])
     assert now.move.checkpoint is not None, "the click covers the table's start"
     table, signed = now.move.checkpoint.complete(table), now.signatures.sign(table.descriptor)
-    store = StoreFoundedTable(table, click.screen.phones, click.screen.new)
+    store = StoreFoundedTable(table, click.screen)
     effects = StoreSignatures(signed), store, StoreSignatures(signed.leave())
     return Change(Moved(table, click), Reason.ALL_SIGNED, effects)
 
@@ -286,7 +288,9 @@ def _may_take(now: Situation, seat: TakeSeat) -> bool:
 
 def _join(now: Situation, seat: TakeSeat) -> Change:
     """Move to a running table. A signature that the node can still void must not outlast that."""
-    store = StoreJoinedTable(seat.table, seat.members, now.chosen)
+    click = now.state.click if isinstance(now.state, Joining) else None
+    screen = None if click is None else click.screen
+    store = StoreJoinedTable(seat.table, seat.members, now.chosen, screen)
     if now.chosen is None:
         return Change(Moved(seat.table), Reason.ADMITTED, [store])
     voided = now.signatures.void_own(unless=seat.table.chain_id)

@@ -13,7 +13,9 @@ from msgspec.structs import replace
 from consensus.encoding import digest, encode
 from node.group.next_table.branches import Branch, Meeting
 from node.group.next_table.facts import Facts, OtherTable
+from node.group.next_table.lobby import has_founded_without
 from node.group.next_table.signatures import Signatures
+from node.group.presence import Computer
 from node.texts import Text, Wording
 from node.views.next_game import OfferView
 from node.views.wording import as_sentence
@@ -27,6 +29,12 @@ DECLINED_OFFER_MS = 300_000
 """How long a peer's table is not offered to the player again after they have declined to join it.
 
 That is long enough to agree on a next game without that peer.
+"""
+GONE_AHEAD_MS = 45_000
+"""How long a node still lists the computers that have founded a full table without it.
+
+They have no link to it until their table is offered. The remaining computers would otherwise found
+a second table if their players clicked in that time.
 """
 
 
@@ -87,12 +95,15 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
         failed_until_ms: Until when the peer's table is not offered, because joining it has failed.
         failure: A sentence on the last such failure, or "".
         bound_for: The table that the peer is joining. A moving computer has no link for a while.
+        gone_ahead: The members that have founded a full table, each with the time that it was last
+            heard at this one.
     """
 
     declined_until_ms: Mapping[bytes, int] = {}
     failed_until_ms: Mapping[bytes, int] = {}
     failure: Wording = ""
     bound_for: Mapping[bytes, bytes] = {}
+    gone_ahead: Mapping[bytes, tuple[Computer, int]] = {}
 
     def declining(self, offers: Iterable[Offer], now_ms: int) -> Self:
         """Return the memory after the player has said no to `offers`."""
@@ -126,7 +137,15 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
                 bound_for[identity] = presence.joins
             elif bound_for.get(identity) != presence.chain_id:
                 bound_for.pop(identity, None)
-        return replace(self, bound_for=bound_for)
+        gone_ahead = {
+            identity: (computer, heard_ms)
+            for identity, (computer, heard_ms) in self.gone_ahead.items()
+            if facts.now_ms < heard_ms + GONE_AHEAD_MS
+        }
+        for identity, presence in facts.table.present.items():
+            if has_founded_without(presence, facts.own.identity):
+                gone_ahead[identity] = presence.sender, facts.now_ms
+        return replace(self, bound_for=bound_for, gone_ahead=gone_ahead)
 
 
 def find_offers(

@@ -161,7 +161,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """True if all founders of a table that continues this game have clicked."""
         click = self.click
         is_agreed = click is not None and click.terms.continues and click.since_ms is not None
-        return bool(is_agreed) and not self.is_searching_for_members
+        return bool(is_agreed) and self.lobby.is_founder and not self.is_searching_for_members
 
     def withdrawal_reason(self, click: Click) -> Reason | None:
         """Return why the player's click no longer stands, or None if it does (PROTOCOL 15.4)."""
@@ -218,10 +218,13 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         lobby = Lobby(facts=self.facts, click=self.click, peers=peers, present=alone)
         if self.click is None and not self.stop_reason:
             return lobby
+        gone_ahead = {key: computer for key, (computer, _) in self.memory.gone_ahead.items()}
+        others = gone_ahead | {key: presence.sender for key, presence in table.present.items()}
+        validators = {*map(table.membership.identity_of, table.membership.validator_slots)}
         leading = lobby.leading_terms()
         screen = Screen(
             terms=None if leading is None else leading[0],
-            computers=(own, *(presence.sender for presence in table.present.values())),
+            computers=(own, *others.values()),
             phones=table.read_phones(),
             other_table=next((offer.id for offer in self.offers.open), b""),
             is_game_over=table.is_game_over,
@@ -232,7 +235,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         if terms.continues:
             members = (member for member in table.membership.members if not member.removed)
             lobby = replace(lobby, members=tuple(map(Entry.of, members)))
-        return replace(lobby, present=screen)
+        return replace(lobby, present=screen, validators=validators, gone_ahead=gone_ahead)
 
     def _with_click(self, lobby: Lobby, click: Click) -> Lobby:
         """Add what the node needs to draft, check and sign the table that follows its own."""
@@ -294,6 +297,23 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return find_offers(
             self.facts, self.own_branch, self.signatures, self.memory, has_company=self.has_company
         )
+
+    @property
+    def agreed_offer(self) -> Offer | None:
+        """The offer of the table that the player has agreed to join as a latecomer, or None.
+
+        An offer that discards rolls or confirms a result needs a click of its own.
+        """
+        if not self.offers.open or self.click is None or not self.click.screen.latecomers:
+            return None
+        tables = {each.branch.chain_id: each.branch for each in self.facts.table.other_tables}
+        for offer in self.offers.open:
+            table = tables[offer.chain_id].descriptor
+            is_next = all(o.chain_id == self.own_branch.chain_id for o in table.origins[-1:])
+            has_news = offer.view.discards or offer.view.is_finished or offer.result
+            if is_next and not has_news and self.lobby.covers_as_latecomer(table):
+                return None if self.lapse_reason(offer) else offer
+        return None
 
     def lapse_reason(self, chosen: Offer) -> Reason | None:
         """Return why the node must stop asking for a seat, or None if it may go on.

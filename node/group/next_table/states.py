@@ -1,8 +1,8 @@
 """The states on the way to the next table, and the reasons for a change of state.
 
     Playing <-> Stopped -> Agreed -> Syncing -> Signed -> Moved
-                   |                                        ^
-                   +-----> Joining -------------------------+
+                   |          |                             ^
+                   +----------+--> Joining -----------------+
 
 Only Continue passes through `Syncing`, and the founder who drafts the table skips `Signed`. Each
 state on the way can also fall back to an earlier one.
@@ -51,6 +51,7 @@ class Reason(enum.StrEnum):
     ALL_SIGNED = "all founders have signed"
 
     ACCEPTED = "the player has accepted an offer"
+    FOUNDED_BY_OTHERS = "the others have founded the table that the player agreed to"
     OFFER_LAPSED = "the table is no longer offered"
     SWAP = "a computer of that table is coming to this one"
     JOIN_FAILED = "joining has failed"
@@ -99,10 +100,14 @@ class Signed(msgspec.Struct, frozen=True):
 
 
 class Joining(msgspec.Struct, frozen=True):
-    """The player has accepted `offer`, and the node asks for a seat there until `deadline_ms`."""
+    """The player has accepted `offer`, and the node asks for a seat there until `deadline_ms`.
+
+    `click` is that of a latecomer, who has agreed to the table before the others founded it.
+    """
 
     offer: Offer
     deadline_ms: int
+    click: Click | None = None
 
 
 class Moved(msgspec.Struct, frozen=True):

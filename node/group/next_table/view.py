@@ -86,10 +86,11 @@ def _with_advice(now: Situation, view: NextGameView) -> NextGameView:
 def _with_move(now: Situation, view: NextGameView) -> NextGameView:
     """Add who would make the dice after Continue, and what it would risk."""
     table, membership = now.facts.table, now.facts.table.membership
-    computers = [c for c in now.screen.computers if c.member.nickname not in view.without]
+    staying = [c for c in now.screen.all_computers if c.member.nickname not in view.without]
+    computers, _ = now.lobby.split(staying)
     founders = {computer.identity for computer in computers}
     dealers = [computer for computer in computers if computer.votes] or computers
-    remaining = remaining_validators(membership, founders)
+    remaining = remaining_validators(membership, {computer.identity for computer in staying})
     is_unsure = _may_lose_bets(table, founders) or table.has_lost_records
     view = replace(
         view,

@@ -9,6 +9,7 @@ import trio
 from msgspec.structs import replace
 
 from node.errors import OperatorError
+from node.group.admission.refusals import LOBBY_FULL_CODE
 from node.group.copy_warnings import COPY_FOUND
 from node.group.driver import Driver
 from node.group.next_table.commands import Cancel, Resume
@@ -417,6 +418,8 @@ def _waiting_text(host: Presence) -> Wording:
     """
     if (answer := next((answer for answer in host.answer if answer.needed), None)) is None:
         return ""
+    if answer.code == LOBBY_FULL_CODE:
+        return Text("progress_lobby_full")
     if answer.needed > 1:
         return Text("progress_approvals", {"approvals": answer.approvals, "count": answer.needed})
     if host.chain_id == NO_CHAIN:

@@ -191,11 +191,15 @@ class LobbyHost:
             for view in arrivals
         )
         bluetooth_warning = hosting_warning() if group.player.bluetooth else ""
+        agreement = now.agreement
+        if names := tuple(each.applicant.nickname for each in group.admission.latecomers(facts)):
+            note = Text("note_waiting_for_start", {"names": names})
+            agreement = replace(agreement, notes=(*agreement.notes, note))
         lobby = LobbyView(
             table=self._plan.name, params=self._plan.params, seats=self._plan.seats,
             keeps_stacks=self._plan.keeps_stacks,
             players=(LobbyPlayer(self.own.member.nickname, "computer"), *players),
-            agreement=now.agreement, invite=group.link, removed_names=group.roster.removed_names,
+            agreement=agreement, invite=group.link, removed_names=group.roster.removed_names,
             requests=tuple(group.admission.view(facts, request) for request in self._uninvited),
             addresses=requests.addresses(), asks_for_hall=requests.asks_for_hall(),
             warning=self._relay_warning or requests.version_text or bluetooth_warning,

@@ -225,7 +225,7 @@ def test_game_night_finds_a_planted_bug_that_shows_early(name: str) -> None:
         ('tier = "node"\n[workload]\nsessions = 2\nbuttons = ["offer"]', "need one session"),
         ('tier = "node"\n[table]\nlobby = true\nrules = ["bank=5"]', "the bank follows from"),
         ('tier = "node"\n[table]\nguests = [0]\n[relays]\ncount = 1\nonly = true', "no port"),
-        ('tier = "node"\n[nodes]\ncount = 17', "17 nodes exceed a real table's 16"),
+        ('tier = "node"\n[nodes]\ncount = 17', "17 nodes exceed a table's 16 founders"),
         ('tier = "process"\n[table]\nguests = [0]', "needs tier core or node"),
     ],
 )

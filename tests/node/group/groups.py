@@ -127,12 +127,12 @@ class Party:
     """Creates players, and plays the steps that most tests begin with."""
 
     def __init__(self, root: Path, nursery: trio.Nursery) -> None:
-        self._root, self.nursery = root, nursery
+        self.root, self.nursery = root, nursery
 
     async def player(
         self, name: str, device: str = "", options: NodeOptions | None = None
     ) -> Player:
-        player = Player(self._root, self.nursery, name, device)
+        player = Player(self.root, self.nursery, name, device)
         await player.start(options)
         return player
 

@@ -271,8 +271,6 @@ async def test_start_is_withdrawn_if_a_joiner_leaves_and_its_seat_is_free(tmp_pa
         mal = await visit(group.nursery, invite, "Mal")
         assert not await mal.ask(invite)
         await ann.lobby(lambda lobby: lobby.agreement.waiting_for == ("Mal",))
-        bob.join(link)
-        assert "it has 2 seats" in await bob.error()
         await mal.link.send([b"junk"])
         lobby = await ann.lobby(lambda lobby: len(lobby.players) == 1)
         assert not lobby.agreement.has_agreed

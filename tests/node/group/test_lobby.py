@@ -306,7 +306,8 @@ def test_more_computers_than_a_descriptor_holds_found_with_the_lowest_keys() -> 
         node.enter(table.table)
     settle(*nodes)
     press(*nodes)
-    founded(*nodes[:MEMBERS_MAX])
+    table_of_founders = founded(*nodes[:MEMBERS_MAX])
+    assert all(node.table == table_of_founders for node in nodes)
 
 
 def test_forged_names_in_a_result_do_not_spoil_the_next_descriptor() -> None:

@@ -1,0 +1,258 @@
+"""More computers than a lobby or a descriptor holds (PROTOCOL 15.3 and 15.4).
+
+The tests of a next table lower the limit on founders to four.
+"""
+
+from pathlib import Path
+
+import pytest
+import trio
+from msgspec.structs import replace
+
+from node.control.requests import AgreeToLobby, NextGame
+from node.game.operations import PlaceBet, Sit
+from node.game.params import JoinRule, encode_params
+from node.lifecycle.node import Joining, NodeOptions
+from node.replica.membership import EndGame
+from node.texts import Text
+from node.views.table import TableView
+from tests.node.group.groups import (
+    PARAMS,
+    PLAN,
+    Party,
+    Player,
+    party,
+    roll,
+    start,
+    table_of,
+    together,
+    until_playing,
+)
+
+pytestmark = pytest.mark.slow
+
+FOUNDERS = 4
+PLAN_FOR_TWO = replace(PLAN, seats=2)
+
+
+async def waiting_for_start(group: Party, name: str, link: str) -> Player:
+    player = await group.player(name)
+    player.join(link)
+    await player.node.stage.wait_for(
+        lambda stage: isinstance(stage, Joining) and stage.progress == Text("progress_lobby_full")
+    )
+    return player
+
+
+async def full_lobby(group: Party) -> list[Player]:
+    """Return the host, the player who has the other seat, and one who waits."""
+    ann, bob = await group.player("Ann"), await group.player("Bob")
+    bob.join(link := await ann.host(PLAN_FOR_TWO))
+    await bob.lobby()
+    return [ann, bob, await waiting_for_start(group, "Cy", link)]
+
+
+async def test_computer_that_finds_the_lobby_full_gets_a_seat_after_the_start(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann, bob, cy = await full_lobby(group)
+        note = Text("note_waiting_for_start", {"names": ("Cy",)})
+        lobby = await ann.lobby(lambda lobby: note in lobby.agreement.notes)
+        assert lobby.agreement.computers == ("Ann", "Bob")
+        await bob.control.call(AgreeToLobby((await bob.lobby()).agreement.shown))
+        for player in (ann, bob):
+            await player.approve("Cy")
+        await together(ann, bob, cy)
+
+
+async def test_free_seat_goes_to_the_computer_that_has_waited_longest(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob, cy = await full_lobby(group)
+        await waiting_for_start(group, "Di", (await ann.lobby()).invite)
+        await bob.go_home()
+        await cy.lobby(lambda lobby: lobby.agreement.computers == ("Ann", "Cy"))
+
+
+async def test_waiting_computer_is_told_that_the_host_has_left(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, _, cy = await full_lobby(group)
+        await ann.go_home()
+        assert await cy.error() == "the host left before you had a seat"
+
+
+async def test_nobody_waits_for_a_table_that_will_admit_nobody(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob, cy = [await group.player(name) for name in ("Ann", "Bob", "Cy")]
+        params = encode_params(replace(PARAMS, join_rule=JoinRule.CLOSED))
+        bob.join(link := await ann.host(replace(PLAN_FOR_TWO, params=params)))
+        await bob.lobby()
+        cy.join(link)
+        assert await cy.error() == "the table is full: it has 2 seats"
+
+
+async def crowded_table(
+    group: Party, patch: pytest.MonkeyPatch, count: int, *, followers: int = 0
+) -> list[Player]:
+    """Seat `count` players, and return them by key. Those with the lowest keys do not vote.
+
+    The founders have not approved the last `count - FOUNDERS` players.
+    """
+    patch.setattr("node.group.next_table.lobby.MEMBERS_MAX", FOUNDERS)
+    players = [Player(group.root, group.nursery, f"p{number}") for number in range(count)]
+    players.sort(key=lambda player: player.keys.identity.public_key)
+    for number, player in enumerate(players):
+        await player.start(NodeOptions(votes=number >= followers))
+    voters = players[followers:]
+    host, *others = seated = voters[:FOUNDERS]
+    link = await host.host()
+    for player in others:
+        player.join(link)
+    await start(host, *others)
+    for newcomer in (*voters[FOUNDERS:], *players[:followers]):
+        newcomer.join(link)
+        validators = [player for player in seated if player in voters]
+        for player in validators[: len(validators) - (len(validators) - 1) // 3]:
+            await player.approve(newcomer.name)
+        await newcomer.view((lambda view: view.own.votes) if newcomer in voters else bool)
+        seated.append(newcomer)
+    await together(*players)
+    await until_playing(*players)
+    return players
+
+
+def latecomers(view: TableView) -> object:
+    notes = view.next_game.notes
+    return next((note.values["names"] for note in notes if note.code == "note_latecomers"), ())
+
+
+def names(players: list[Player]) -> tuple[str, ...]:
+    return tuple(sorted(player.name for player in players))
+
+
+async def show(players: list[Player], founders: list[Player]) -> None:
+    """Wait until every screen has these founders, and the other players as latecomers."""
+    expected = names(founders), names([each for each in players if each not in founders])
+    for player in players:
+        await player.view(lambda view: (view.next_game.computers, latecomers(view)) == expected)
+
+
+async def end(players: list[Player]) -> str:
+    for player in players[: len(players) // 2 + 1]:
+        await player.control.submit((EndGame(),))
+    await show(players, players[:FOUNDERS])
+    return (await players[0].view()).chain
+
+
+async def click(*players: Player) -> None:
+    for player in players:
+        await player.control.call(NextGame())
+
+
+def chips(view: TableView) -> dict[str, int]:
+    return {p.name: p.stack + sum(bet.stake for bet in p.bets) for p in view.players}
+
+
+@pytest.mark.parametrize("count", [FOUNDERS + 1, FOUNDERS + 2])
+async def test_latecomers_who_click_first_follow_with_their_stacks(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, count: int
+) -> None:
+    async with party(tmp_path) as group:
+        players = await crowded_table(group, monkeypatch, count)
+        last = players[-1]
+        await last.control.submit((Sit(0), PlaceBet(0, 1, 0, 10)))
+        await last.view(lambda view: view.own.bets)
+        while (view := await last.view()).own.bets:
+            await roll(last)
+            await last.view(lambda new: new.recent_rolls != view.recent_rolls)
+        old = await end(players)
+        before = chips(await last.view())
+        assert before[last.name] != PARAMS.buy_in
+
+        await click(*players[FOUNDERS:])
+        next_game = (await last.view(lambda view: view.next_game.has_agreed)).next_game
+        assert Text("note_you_are_latecomer") in next_game.notes
+        assert next_game.waiting_for == names(players[:FOUNDERS])
+        await click(*players[:FOUNDERS])
+        assert chips(await together(*players, after=old)) == before
+
+
+async def test_latecomers_who_click_just_after_the_move_found_no_second_table(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with party(tmp_path) as group:
+        players = await crowded_table(group, monkeypatch, FOUNDERS + 2)
+        founders, late = players[:FOUNDERS], players[FOUNDERS:]
+        old = await end(players)
+        await click(*founders)
+        for player in late:
+            view = await player.view(lambda view: sum(map(bool, view.connections)) <= 1)
+            assert view.next_game.computers == names(founders)
+        await click(*late)
+        assert not (await late[0].view()).next_game.waiting_for
+        await together(*players, after=old)
+
+
+async def test_latecomer_who_clicks_much_later_accepts_an_offer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with party(tmp_path) as group:
+        *founders, late = players = await crowded_table(group, monkeypatch, FOUNDERS + 1)
+        old = await end(players)
+        await click(*founders)
+        await trio.sleep(50)
+        assert (await late.view(lambda view: view.offer)).chain == old
+        await click(late)
+        await together(*players, after=old)
+
+
+@pytest.mark.parametrize("idle", [0, 2], ids=["host", "other founder"])
+async def test_latecomer_takes_the_place_of_a_founder_who_is_left_out(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, idle: int
+) -> None:
+    async with party(tmp_path) as group:
+        players = await crowded_table(group, monkeypatch, FOUNDERS + 2)
+        old = await end(players)
+        absent = (players.pop(idle).name,)
+        await click(*players)
+        for player in players:
+            await player.view(lambda view: view.next_game.waiting_for == absent)
+        for player in players:
+            await player.control.call(NextGame("start", without=absent))
+        await together(*players, after=old)
+        members = table_of(players[0]).runtime.table.descriptor.members
+        assert tuple(sorted(member.nickname for member in members)) == names(players[:FOUNDERS])
+
+
+async def test_latecomer_does_not_follow_to_a_table_with_other_founders(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with party(tmp_path) as group:
+        first, *others, late = players = await crowded_table(group, monkeypatch, FOUNDERS + 1)
+        old = await end(players)
+        await click(late)
+        await first.control.call(NextGame(without=names([*others, late])))
+        await late.view(lambda view: view.offer)
+        await trio.sleep(5)
+        view = await late.view()
+        assert view.offer is not None
+        assert (view.chain, view.offer.is_asking) == (old, False)
+
+
+async def test_validators_found_the_continued_game_and_a_follower_keeps_its_bet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with party(tmp_path) as group:
+        *staying, y, z = await crowded_table(group, monkeypatch, 7, followers=3)
+        late = staying[2]
+        await late.control.submit((Sit(0), PlaceBet(0, 1, 0, 10)))
+        before = await late.view(lambda view: view.own.bets)
+        for player in (y, z):
+            await player.go_home()
+        await show(staying, [each for each in staying if each is not late])
+        await click(*staying)
+        await together(*staying, after=before.chain)
+        after = await late.view()
+        assert (after.own.bets, chips(after)) == (before.own.bets, chips(before))
+        (result,) = await late.control.submit((PlaceBet(0, 16, 0, 25),))
+        assert not result.receipt.code
