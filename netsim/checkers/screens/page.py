@@ -5,6 +5,7 @@ from collections.abc import Sequence
 from functools import cache, lru_cache, partial
 
 from consensus.encoding import encode
+from netsim.checkers.screens.calls import CallChecker
 from netsim.checkers.screens.compare import Json, by_slot, expect_fields, require
 from netsim.checkers.screens.offers import Offers
 from netsim.checkers.screens.record import TableRecord, payout_order
@@ -29,6 +30,7 @@ class PageChecker:
         self._record, self._is_unattended = record, is_unattended
         self._descriptor = encode(record.table.descriptor).hex()
         self._truth = lru_cache(self._compute_truth)
+        self._calls = CallChecker(record)
         self._offers = cache(partial(Offers, record))
 
     def _compute_truth(self, height: int, session: int) -> Truth:
@@ -67,6 +69,7 @@ class PageChecker:
         expect_fields("the seat", state, truth.seat(me))
         self._offers(truth.position.game, truth.session.point).check(state, truth.bets.get(me, ()))
         self._check_rolls(view, truth, node)
+        self._calls.check(state.get("call"), truth, view, node)
         self._check_proofs(state)
         return truth
 

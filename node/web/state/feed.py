@@ -46,6 +46,7 @@ from node.runtime.reporting import welcome_text
 from node.settings.table_rules import rule_settings
 from node.storage.internet import internet_notice
 from node.texts import Text, Wording
+from node.views.calls import StickmanCall, call_of
 from node.views.crowd import RAIL_PLAYERS, Ranking, Totals, totals_of
 from node.views.finale import Ending, finale_of
 from node.views.lobby import JoinRequestView
@@ -125,6 +126,7 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
         bar: The total on which Don't Pass and Don't Come push, or 0 if the game is not craps.
         betting_areas: Each bet on the layout, with its limits or the reason why it is closed.
         combinations: The bets of several parts such as the horn, with an empty seat's limits.
+        call: In a match, the remark on the last roll that every screen shows, if there is one.
         needs: In a match, what each total from 2 to 12 wins for up to 16 leaders, by slot.
         finale: Who would win on each total with which the next roll would end the match.
         places: Before such a roll, the viewer's place after each total from 2 to 12, or 0 for none.
@@ -164,6 +166,7 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
     bar: int = 0
     betting_areas: tuple[BettingArea, ...]
     combinations: tuple[Combination, ...] = ()
+    call: StickmanCall | None = None
     needs: dict[str, tuple[int, ...]] = msgspec.field(default_factory=dict)
     finale: tuple[Ending, ...] = ()
     places: tuple[int, ...] = ()
@@ -278,6 +281,7 @@ def game_page_state(rules: GameRules, view: TableView) -> PageState:
         bar=rules.params.bar if isinstance(rules, CrapsRules) else 0,
         betting_areas=areas,
         combinations=combination_bets,
+        call=call_of(view),
         needs=needs_of(rules, view),
         bet_controls=_controls(rules, board, bets),
         finale=tuple(map(finale.ending, ending_totals)) if finale else (),

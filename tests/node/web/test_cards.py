@@ -145,13 +145,17 @@ def test_no_status_refusal_or_receipt_uses_jargon(show: Open) -> None:
     assert not JARGON.search(page.locator("#sheet").inner_text())
 
 
-def test_each_result_has_a_meaning_in_place_of_the_call(show: Open) -> None:
+def test_each_result_has_a_meaning_in_place_of_the_casinos_call(show: Open) -> None:
     page = show(TARGET, RULES)
     for view, headline, result in (
-        (TARGET, "8: the target is still 6", "You lost 40."),
+        (TARGET, "8: the target is still 6", "You lost 40. Ben slips just past the 7!"),
         (OPENING, "7 came first", "You lost 120."),
         (match({}, 0, "12", {"dont": 40}), "3 at once: Ben loses the roll", "You won 40."),
-        (match({}, 0, "24 33", {"dont": -40}), "6 came first", "You lost 40."),
+        (
+            match({}, 0, "24 33", {"dont": -40}),
+            "6 came first",
+            "You lost 40. Ben rolls a double 3!",
+        ),
         (
             match({}, 0, "66", {"dont": 0}),
             "12 at once: Ben loses the roll",

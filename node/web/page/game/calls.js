@@ -1,5 +1,6 @@
 /** @file The stickman's call for a roll. */
 
+import { aboutPlayer, shortName } from "../lib/format.js";
 import { total } from "../lib/total.js";
 import { hasText, t } from "../texts/catalog.js";
 
@@ -61,4 +62,17 @@ export function stickmanCall({
   return lastRoll?.outcome === "sevenOut"
     ? t("english.calls.newShooter")
     : t("english.calls.comingOut");
+}
+
+/**
+ * Return the sentence for the call that the node has chosen in a match (node/views/calls.py), or "".
+ *
+ * @param {Pick<Game, "call" | "point" | "myName">} game
+ */
+export function matchCall({ call, point, myName }) {
+  if (!call) return "";
+  const [key, values] = [`plain.calls.${call.kind}`, { n: Number(call.n), point }];
+  if (hasText(key)) return t(key, values);
+  if (!hasText(`${key}.other`)) return ""; // Another version of the node may have more kinds.
+  return aboutPlayer(key, { name: shortName(String(call.name)), me: call.name === myName }, values);
 }

@@ -1,13 +1,20 @@
 /** @file Chooses the status text and the countdown from the game model. */
 
-import { aboutPlayer, formatList, formatNames, memberName, nodeText } from "../lib/format.js";
+import {
+  aboutPlayer,
+  formatList,
+  formatNames,
+  memberName,
+  nodeText,
+  shortName,
+} from "../lib/format.js";
 import { app } from "../lib/store.js";
 import { total } from "../lib/total.js";
 import { isBigScreen } from "../lib/viewer.js";
 import { msUntil } from "../net/clock.js";
 import { t } from "../texts/catalog.js";
 import { canAffordBet } from "./amounts.js";
-import { stickmanCall } from "./calls.js";
+import { matchCall, stickmanCall } from "./calls.js";
 import { isHeldUp, outageOf } from "./model.js";
 
 const MOVE_NOTICE_MS = 12_000;
@@ -113,7 +120,7 @@ function meaningOf({ rolling, earlyRoll, recentRolls, point, shooter, names, vie
   const [key, values] = [`plain.meanings.${roll.outcome}`, { n: total(roll.dice), point }];
   if (roll.outcome !== "natural" && roll.outcome !== "craps") return t(key, values);
   const slot = (rolling ? shooter?.index : last?.shooter) ?? -1;
-  const name = names[slot] ?? t("plain.theShooter");
+  const name = names[slot] ? shortName(names[slot]) : t("plain.theShooter");
   return aboutPlayer(key, { name, me: slot >= 0 && slot === view.me }, values);
 }
 
@@ -162,7 +169,7 @@ function hintOf(game, result) {
     const { reason, previous } = game.shooterChange;
     return aboutPlayer(`table.shooterChange.${reason}`, previous);
   }
-  if (game.view.match) return ""; // The cards and the buttons name the shooter.
+  if (game.view.match) return matchCall(game);
   if (game.point) {
     const lineBet = game.myBets.pass ? "pass" : game.myBets.dont && "dontPass";
     if (lineBet && !result) return t(`table.hint.${lineBet}`, values);

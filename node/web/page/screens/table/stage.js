@@ -1,15 +1,16 @@
 /** @file Draws the stickman's call, the dice and the puck, and plays the cues. */
 
+import { matchCall } from "../../game/calls.js";
 import { isHeldUp } from "../../game/model.js";
 import { handLength } from "../../game/rolls.js";
 import { countdownOf, statusOf } from "../../game/stickman.js";
-import { formatList, nodeText } from "../../lib/format.js";
+import { formatList, nodeText, shortName } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { hasControls } from "../../lib/viewer.js";
 import { msUntil } from "../../net/clock.js";
 import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
-import { $, h, patch } from "../../ui/dom.js";
+import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
 import { diceCount } from "../../verify/bets.js";
 import { drawHistory } from "./history.js";
@@ -149,9 +150,11 @@ function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
   $("versions").hidden = !game.view.version_text;
   patch($("versions"), nodeText(game.view.version_text));
   $("status").className = isCall ? "call" : "";
+  $("stage").classList.toggle("has-call", isCall && hint !== "" && hint === matchCall(game));
   // Screen readers must announce a new roll even if the text is unchanged.
   if (isNewRoll) for (const id of ["headline", "hint"]) patch($(id));
   if (!hasControls) document.title = headline;
+  if (game.call?.name) keepUntranslated(shortName(String(game.call.name)));
   patch($("headline"), headline);
   patch($("hint"), h("b", { class: net < 0 && "down" }, result), ` ${hint}`);
 }
