@@ -115,7 +115,8 @@ class GameParams(Record, frozen=True):
         RuleHelp(
             Text("rule_betting_min_ms"),
             "ms",
-            "Time to bet before the shooter may roll, unless everyone is ready.",
+            "Time to bet before the shooter may roll, unless everyone is ready. In a match, "
+            "most rolls for a point give at most 5 s.",
         ),
     ] = 15_000
     betting_max_ms: Annotated[
@@ -123,7 +124,8 @@ class GameParams(Record, frozen=True):
         RuleHelp(
             Text("rule_betting_max_ms"),
             "ms",
-            "Time after which the dice are rolled for a slow shooter.",
+            "Time after which the dice are rolled for a slow shooter. In a match, most rolls "
+            "for a point come after at most 8 s.",
             reference="R5",
         ),
     ] = 30_000

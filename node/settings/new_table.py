@@ -35,7 +35,7 @@ from node.game.rules import GameRules
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name, with_suffix
 from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, stake_limits
-from node.settings.table_rules import VALUE_CHARS_MAX, format_rule_value, parse_params
+from node.settings.table_rules import VALUE_CHARS_MAX, format_rule_value, parse_params, quick_timers
 from node.texts import Text, Wording
 
 TABLE_SUFFIX = "'s table"
@@ -50,26 +50,34 @@ _TABLE_RULES_SHOWN = ("minutes", "hands", "rebuys_max", "join_rule", "hall")
 
 The timers follow from the chosen pace. The form leaves out the rules that few players need.
 """
-_MATCH_RULES_SHOWN = ("hands", "rebuys_max", "join_rule", "hall", "field_2", "field_12")
-"""The rules that the form offers for a match, which sets its own stakes and has few bets."""
+_MATCH_RULES_SHOWN = ("hands", "join_rule", "hall")
+"""The rules that the form offers for a match, which sets its own stakes and shows no stacks."""
+_BASIC_RULES = ("minutes", "join_rule")
+"""The rules of any other format that are not advanced."""
 
 
 class Pace(msgspec.Struct, frozen=True):
     """A choice of game speed in the New table form.
 
     It sets how long players can bet before the shooter may roll, and how long before the dice roll
-    automatically.
+    automatically. `quick_ms` is the time to bet before a match's quick rolls (R33).
     """
 
     id: str
     betting_min_ms: int
     betting_max_ms: int
+    quick_ms: int
+
+
+def _pace(name: str, params: GameParams) -> Pace:
+    quick_ms = quick_timers(params)["betting_min_ms"]
+    return Pace(name, params.betting_min_ms, params.betting_max_ms, quick_ms)
 
 
 PACES = (
-    Pace("relaxed", 30_000, 60_000),
-    Pace("normal", GameParams().betting_min_ms, GameParams().betting_max_ms),
-    Pace("fast", 5_000, 15_000),
+    _pace("relaxed", GameParams(betting_min_ms=30_000, betting_max_ms=60_000)),
+    _pace("normal", GameParams()),
+    _pace("fast", GameParams(betting_min_ms=5_000, betting_max_ms=15_000)),
 )
 
 
@@ -111,7 +119,8 @@ class RuleField(msgspec.Struct, frozen=True):
     `is_limit` is True if the rule limits the stake of particular bets. `default` is then "",
     because such a limit is by default derived from the table's minimum and maximum bet.
     A problem with the rule is a `Text` whose value `rule` is `name`, or else an English string
-    that starts with `english_label`.
+    that starts with `english_label`. The form keeps the fields with `is_advanced` in a collapsed
+    section of their own.
     """
 
     name: str
@@ -121,6 +130,7 @@ class RuleField(msgspec.Struct, frozen=True):
     default: str
     choices: Mapping[int, Wording]
     is_limit: bool
+    is_advanced: bool = False
 
 
 class TableForm(msgspec.Struct, frozen=True):
@@ -148,7 +158,11 @@ def _fields_shown(preset: Preset) -> tuple[RuleField, ...]:
     fields = _fields(preset.game)
     if "hands" in preset.rules:
         return tuple(field for field in fields if field.name in _MATCH_RULES_SHOWN)
-    return tuple(field for field in fields if field.name != "hands")
+    return tuple(
+        msgspec.structs.replace(field, is_advanced=field.name not in _BASIC_RULES)
+        for field in fields
+        if field.name != "hands"
+    )
 
 
 def _fields(game: str) -> tuple[RuleField, ...]:
@@ -321,7 +335,7 @@ def _with_labels(problem: str, game: str) -> str:
 
 
 def table_summary(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
-    """Return labels for a table's game, main bet limits, buy-in, length and any extra dice."""
+    """Return labels for a table's game, stakes or limits and buy-in, length and any extra dice."""
     terms = [game_title(rules)]
     if params.hands:
         first, last = stake_in_hand(rules, 1), stake_in_hand(rules, params.hands)
@@ -329,13 +343,12 @@ def table_summary(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
             terms.append(Text("terms_stake", {"stake": first}))
         else:
             terms.append(Text("terms_stakes", {"first": first, "last": last}))
+        terms.append(Text("terms_hands", {"count": params.hands}))
     else:
         terms += odds_terms(rules)
         limits = next(iter(stake_limits(rules.options).values()))
         terms.append(Text("terms_bets", {"min": limits.minimum, "max": limits.maximum}))
-    terms.append(Text("terms_buy_in", {"chips": params.buy_in}))
-    if params.hands:
-        terms.append(Text("terms_hands", {"count": params.hands}))
+        terms.append(Text("terms_buy_in", {"chips": params.buy_in}))
     if params.minutes:
         terms.append(Text("terms_minutes", {"count": params.minutes}))
     if params.hall:

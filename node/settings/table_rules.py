@@ -25,6 +25,7 @@ from node.game.registry import (
     valid_rules,
 )
 from node.game.rules import GameRules
+from node.game.session import COUNTDOWN_MS, QUICK_ROLL_MS
 from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, default_bank
 from node.texts import Text, Wording
 
@@ -64,6 +65,17 @@ def rule_settings(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
     return (*settings, *_other_changes(GameParams(), params))
 
 
+def quick_timers(params: GameParams) -> dict[str, int]:
+    """Return what two timers last before a match's quick roll (R33), in ms by the rule's name.
+
+    A crowd gets more time.
+    """
+    return {
+        "betting_min_ms": min(params.betting_min_ms, COUNTDOWN_MS),
+        "betting_max_ms": min(params.betting_max_ms, COUNTDOWN_MS + QUICK_ROLL_MS),
+    }
+
+
 def _labeled_settings(
     params: GameParams, rules: GameRules, *, keeps_ignored: bool = True
 ) -> tuple[Wording, ...]:
@@ -72,9 +84,13 @@ def _labeled_settings(
         _setting(Text("setting_game"), game.name),
         _setting(Text("setting_buy_in"), params.buy_in),
     ]
+    quick = quick_timers(params) if params.hands else {}
     for record in (params, rules.options):
         for name, rule in rule_help(type(record)).items():
             value = _shown_value(name, rule, getattr(record, name), game.formats)
+            if name in quick and quick[name] < getattr(record, name):
+                shorter = _shown_value(name, rule, quick[name], game.formats)
+                value = Text("setting_quick", {"usual": value, "quick": shorter})
             if keeps_ignored or is_in_effect(params, name):
                 settings.append(_setting(rule.label, value))
     return tuple(settings)

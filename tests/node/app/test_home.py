@@ -81,12 +81,16 @@ def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App
     home.get_by_text("More", exact=True).click()
     home.get_by_role("radio", name="Friendly").check()
     odds = home.get_by_label("Max odds")
+    expect(odds).to_be_hidden()
+    home.get_by_text("Advanced rules").click()
     expect(odds).to_have_value("10x")
     odds.fill("lots")
     home.get_by_label("Buy-in").fill("2.5")
     press(home, "Create table")
     expect_alert(home, "Buy-in must be a whole number")
+    home.get_by_text("Advanced rules").click()
     home.get_by_label("Buy-in").fill("2,500")
+    expect(odds).to_be_visible()  # Its error has opened the section again.
     press(home, "Create table")
     expect_alert(home, "Max odds must be a multiple such as 2x")
     assert_accessible(home)
@@ -118,7 +122,8 @@ def test_form_fits_a_small_laptop_and_a_match_drops_what_it_has_no_use_for(
     home.locator("#rule-minutes").fill("30")
     home.get_by_label("Min bet").fill("lots")
     home.get_by_role("radio", name="Match").check()
-    expect(home.locator("#rule-minutes, #table-min_bet, #rule-vig_on_win")).to_have_count(0)
+    expect(home.locator("#rule-minutes, .amounts, #advanced-rules")).to_have_count(0)
+    expect(home.get_by_role("radio", name="30 s to bet, 5 s once there is a")).to_be_visible()
     expect(home.get_by_label("Late arrivals")).to_have_value("1")
     press(home, "Create table")
     assert " · ".join(english(app.wait_for_stage("lobby")["lobby"]["terms"])).endswith(
@@ -136,7 +141,7 @@ def test_next_game_of_a_group_starts_from_its_last_rules(home: Page, app: App) -
     home.locator("#home .primary").click()
     for name in ("Crapless", "Fast"):  # More is open, because it has the chosen format.
         expect(home.get_by_role("radio", name=name)).to_be_checked()
-    expect(home.locator("#rule-rebuys_max")).to_have_value("1")
+    expect(home.locator("#rule-rebuys_max:visible")).to_have_value("1")
     press(home, "Create table")
     lobby = app.wait_for_stage("lobby")["lobby"]
     assert (lobby["group"], lobby["terms"]) == (last["group"], last["terms"])
@@ -167,6 +172,8 @@ def test_sic_bo_table_is_listed_and_can_be_resumed(home: Page, app: App) -> None
     press(home, "New table")
     home.get_by_label("Table name").fill("<b>Friday</b>")
     home.get_by_text("More", exact=True).click()
+    home.get_by_role("radio", name="Casino").check()
+    home.get_by_text("Advanced rules").click()
     home.get_by_label("Field 2 pays").fill("3")  # A rule of craps, which sic bo would refuse.
     home.get_by_role("radio", name="Sic bo").check()
     press(home, "Create table")

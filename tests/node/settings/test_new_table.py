@@ -8,7 +8,9 @@ from node.errors import OperatorError
 from node.game.params import GameParams, decode_params
 from node.game.registry import rules_of_table
 from node.game.rules import GameRules
+from node.game.session import GameSession
 from node.settings.new_table import (
+    Pace,
     TableRequest,
     request_for,
     table_form,
@@ -130,9 +132,29 @@ def test_lobbies_name_the_rule_that_allows_several_sets_of_dice() -> None:
     assert describe_params(*table).endswith("max_sessions=100")
 
 
+@pytest.mark.parametrize("preset", ["casino", "sicbo"])
+def test_few_rules_are_outside_the_advanced_section(preset: str) -> None:
+    rules = table_form().rules[preset]
+    assert [rule.name for rule in rules if not rule.is_advanced] == ["minutes", "join_rule"]
+
+
+@pytest.mark.parametrize("pace", table_form().paces, ids=lambda pace: pace.id)
+def test_pace_and_settings_state_the_timers_of_a_quick_roll(pace: Pace) -> None:
+    params, rules = table_of(TableRequest("Anna", pace=pace.id))
+    session = GameSession(rules, game=0, serial=0, creator=0, board=(), is_quick=True)
+    assert pace.quick_ms == session.time_to_bet_ms(params)
+    settings = dict(str(setting).split(": ") for setting in rule_settings(params, rules))
+    for label, usual_ms, quick_ms in (
+        ("Time to bet", params.betting_min_ms, session.time_to_bet_ms(params)),
+        ("Automatic roll after", params.betting_max_ms, session.window_ms(params)),
+    ):
+        seconds = {1_000 * int(word) for word in settings[label].split() if word.isdigit()}
+        assert seconds == {usual_ms, quick_ms}
+
+
 def test_default_table_is_a_match() -> None:
     summary = " · ".join(english(table_summary(*table_of(TableRequest("Anna")))))
-    assert summary == "Craps · Stakes 10-100 · Buy-in 1,000 · 5-hand match"
+    assert summary == "Craps · Stakes 10-100 · 5-hand match"
 
 
 def test_match_of_one_hand_names_one_stake() -> None:

@@ -76,7 +76,8 @@ def test_default_minimum_bet_is_at_most_the_buy_in(
 def test_no_parameter_changes_unseen(name: str) -> None:
     old, rules = parse_params("craps", ["absent_ms=1000000", "join_rule=1"])
     new = replace(old, **{name: getattr(old, name) ^ 1})
-    assert len(changed_settings(old, new)) == len(changed_settings(new, old)) == 1
+    lines = 3 if old.hands != new.hands else 1  # A match also shortens two timers.
+    assert len(changed_settings(old, new)) == len(changed_settings(new, old)) == lines
     assert describe_params(new, rules) != describe_params(old, rules)
     assert name == "bank" or rule_settings(new, rules) != rule_settings(old, rules)
 

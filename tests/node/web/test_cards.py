@@ -44,6 +44,7 @@ from tests.node.web.staged_tables import (
     show,
     show_table,
     table_of,
+    take_posted,
     wait_for_roll_checks,
 )
 
@@ -52,6 +53,7 @@ __all__ = ["show"]
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
 JARGON = re.compile(r"\b(point|pass (bet|line)|field|come-out|puck|voting player)", re.IGNORECASE)
+MONEY = re.compile(r"\b(chip|stack|rebuy|buy-in|bank)", re.IGNORECASE)
 
 
 def test_cards_name_the_shooter_and_then_the_two_totals(show: Open) -> None:
@@ -114,7 +116,7 @@ def test_take_back_offers_every_bet_that_the_rules_release(show: Open) -> None:
     assert_accessible(page)
     page.get_by_role("button", name="Take back: 6 first").click()
     page.locator("#take-back").click()
-    page.get_by_role("button", name="Take back all 140 chips").click()
+    page.get_by_role("button", name="Take back all 140").click()
     page.wait_for_function("posted.length === 2")
     sent = [(each["op"], each["bet"]) for _, tap in page.evaluate("posted") for each in tap]
     assert sent == [("take_down", bet) for bet in ("buy 6", "dont", "buy 6", "lay 6")]
@@ -138,6 +140,13 @@ def test_no_status_refusal_or_receipt_uses_jargon(show: Open) -> None:
 
     answer_a_bet(min(CrapsRefusal).value)
     page.get_by_text("The rules don’t allow that now").wait_for()
+    for code, words in (
+        (ReceiptCode.NOT_ENOUGH_CHIPS, "bet that much"),
+        (ReceiptCode.NO_REBUYS_LEFT, "top up now"),
+        (ReceiptCode.EXCEEDS_BANK_SHARE, "bet that much"),
+    ):
+        answer_a_bet(code.value)
+        page.get_by_text(words).wait_for()
     answer_a_bet(0)
     page.locator("#open-players").click()
     page.locator("#table-trust").click()
@@ -185,6 +194,40 @@ def test_card_offers_only_what_the_rules_accept_and_says_what_it_wins(show: Open
         assert len(amounts) == 3
         send(page, match({name: stake}, point, "24", {}), RULES)
         expect(card).to_have_text("At the limit")
+
+
+def test_card_that_cannot_be_afforded_says_what_to_do(show: Open) -> None:
+    page = show(TARGET, RULES)
+    for stakes, stack, rebuy, label in (
+        ({"pass": 40}, 0, 0, "Wait for the roll"),
+        ({"field": 40}, 2, 0, "Take a bet back"),
+        ({"field": 40}, 0, 1, "Wait for the roll"),
+        ({}, 40, 0, "Pick another card"),  # The least that pays in full on 7 first is 42.
+        ({}, 0, 1_000, "Top up first"),
+    ):
+        view = match(stakes, 6, "24", {})
+        anna, *others = view.players
+        send(page, replace(view, players=(replace(anna, stack=stack, rebuy=rebuy), *others)), RULES)
+        expect(page.locator("#bet-lay-6 .price")).to_have_text(label)
+        assert not MONEY.search(page.locator("body").aria_snapshot())
+    page.locator("#bet-lay-6").click()
+    assert not MONEY.search(page.get_by_role("alertdialog").inner_text())
+    page.get_by_role("alertdialog").get_by_role("button", name="Top up").click()
+    assert take_posted(page) == [["operations", [{"op": "rebuy"}]]]
+
+
+def test_lone_player_has_a_score_and_no_race_until_another_sits_down(show: Open) -> None:
+    anna, ben = RIVALS
+    watcher = replace(ben, seated=False, is_ranked=False, bets=())
+    alone = replace(FINALE, shooter=0, players=(anna, watcher))
+    page = show(alone, RULES)
+    expect(page.locator(".forecast b")).to_have_text(["+40", "−40"])
+    expect(page.locator(".board h2")).to_have_text("You’re playing alone")
+    expect(page.locator(".finale, #race .first")).to_have_count(0)
+    send(page, replace(alone, players=(anna, replace(ben, is_ranked=False))), RULES)
+    expect(page.locator(".forecast b")).to_have_text(["you’re 1st", "you’re 2nd"])
+    send(page, replace(alone, match=replace(LAST_HAND, is_over=True, ending_totals=())), RULES)
+    expect(page.locator("#felt")).to_have_text("The match is over.")
 
 
 def test_card_ignores_a_tap_just_after_the_stake_has_risen(show: Open) -> None:
@@ -251,6 +294,7 @@ def test_every_stage_fits_the_smallest_phone(show: Open, context: BrowserContext
         replace(OPENING, players=(replace(anna, stack=0, rebuy=1_000), *others)),
         replace(TARGET, paused=True, paused_by="Maximilian Featherstone"),
         replace(TARGET, roll_allowed_ms=900_000),
+        replace(TARGET, players=(replace(TARGET.players[0], stack=0), *others)),
         FINALE,
     ):
         send(page, view, RULES)
@@ -272,7 +316,7 @@ def test_larger_windows_fit_and_show_the_race_instead_of_the_stacks(show: Open) 
     assert_accessible(page)
     page.get_by_role("button", name="How to play").click()
     expect(page.get_by_role("dialog").get_by_role("listitem")).to_have_count(4)
-    expect(page.get_by_role("dialog")).to_contain_text("most chips by the end of hand 5")
+    expect(page.get_by_role("dialog")).to_contain_text("highest score at the end of hand 5")
     assert_accessible(page)
 
 

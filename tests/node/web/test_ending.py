@@ -104,7 +104,8 @@ def test_phone_saves_the_picture_and_a_newcomer_gets_into_the_next_game(
     bet_twice_on_field(phone)
     play_one_roll(anna.link, phone)
     anna.call("operations", {"op": "end_game"})
-    expect(phone.locator(".mine")).to_contain_text("1st of 1")  # Anna has only watched.
+    expect(phone.locator(".mine")).to_contain_text("Your result")  # Anna has only watched.
+    expect(phone.locator("#results")).not_to_contain_text("1st")
     expect(phone.locator("#results .join-code")).to_have_count(0)
     phone.get_by_role("button", name="Picture").click()
     picture = phone.get_by_role("img", name="Ben played alone.")

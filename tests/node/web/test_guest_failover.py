@@ -202,7 +202,7 @@ def test_new_phone_gets_its_seat_and_stack_after_one_approval_even_at_a_locked_t
     host = visit(own_party.host)
     host.get_by_role("button", name="Restore seat").click()
     question = host.get_by_role("alertdialog", name="chips to the new device?")
-    question.get_by_role("button", name="Move chips").click()
+    question.get_by_role("button", name="Move seat").click()
     expect(lost.locator("#headline")).to_contain_text("moved to another device")
     expect(phone.locator("#players .me")).to_contain_text("You")
     expect(phone.locator("#rail .stack strong")).to_have_text("10,000")

@@ -51,6 +51,7 @@ def test_refusal_appears_at_its_field_while_typing(
     correct(host, "Table name", "x" * 25, "25 characters", " Friday  night")
     correct(host, "Buy-in", "1,5", "whole number", "\u06f2\u06f0\u06f0\u06f0")
     correct(host, "Min bet", "3,000", "up to the buy-in", "\uff15")
+    host.get_by_text("Advanced rules").click()
     correct(host, "Field 2 pays", "1 5", "must be a whole number from 0 to 1,000", "\uff12")
     assert_accessible(host)
     host.get_by_role("button", name="Create table").click()

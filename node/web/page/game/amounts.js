@@ -132,6 +132,23 @@ export function cardStake(game, name) {
 }
 
 /**
+ * Return what the viewer can do about a match's card that takes no bet, as a key of `plain.noBet`.
+ *
+ * @param {Game} game
+ * @param {string} name
+ * @param {string[]} removable The names of the viewer's bets that can be taken back.
+ */
+export function cardRemedy(game, name, removable) {
+  /** @param {number} more */
+  const isEnough = (more) => affordableStake(game, name, availableChips(game) + more) > 0;
+  if (isEnough(0) || !isEnough(Infinity)) return "atLimit";
+  if (isEnough(game.rebuy)) return "topUp";
+  const others = removable.filter((other) => other !== name);
+  if (isEnough(total(others.map((other) => game.displayedBets[other])))) return "takeBack";
+  return canAffordBet(game) ? "otherCard" : "wait";
+}
+
+/**
  * Return up to three amounts to add to an odds bet: single odds, half of `max`, and `max`.
  *
  * @param {Game} game

@@ -152,7 +152,8 @@ export function placeBet(name, amount, title = betTitle(game, name)) {
   const stake = game.displayedBets[name] ?? 0;
   const n = amount ?? roundStake(game, name, betting.chip);
   if (n > roomOn(game, name)) return feedback.say(t("table.maxBet", { n: area.max_bet }));
-  if (n > availableChips(game)) return feedback.say(t("table.notEnoughChips"));
+  if (n > availableChips(game))
+    return feedback.say(t(game.view.match ? "plain.refused.amount" : "table.notEnoughChips"));
   if (n === (amount ?? betting.chip))
     feedback.say(t("table.placed", { n: stake + n, bet: title }), true);
   else feedback.say(t("table.rounded", { n }));

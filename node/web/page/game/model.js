@@ -49,9 +49,16 @@ export function buildGame(state) {
     .filter((area) => hasPuck && area.name.startsWith(view.match ? "buy " : "place "))
     .map((area) => area.number);
   const outcomes = outcomesOf(view.recent_rolls, pointNumbers, point);
+  const entrants = members.filter(
+    (player) => !player.is_table && (player.seated || player.is_ranked || player.bets.length),
+  );
+  const isSolo = !isCrowd && entrants.length === 1; // There is a score, but no place to compete for.
   return {
     ...state,
     view,
+    isSolo,
+    finale: isSolo ? [] : state.finale,
+    places: isSolo ? [] : state.places,
     guest_invite: state.guest_invite || guestInvite,
     connectionError: errorText(state.node_error),
     disconnectedAt: Infinity, // In `performance.now()` time.

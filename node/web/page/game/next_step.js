@@ -88,8 +88,11 @@ function bettingStep(game, { chip, hasBetSinceRoll }) {
       availableChips(game) < /** @type {BettingArea} */ (game.areas.get("pass")).min_bet);
   const rollsWithoutChips = Boolean(game.view.match) && game.shooter?.me;
   if (!hasBets && isShort && game.rebuy)
-    return ["rebuy", { n: game.rebuy }, rollsWithoutChips && matchRollStep(game)];
-  if (!hasBets && !canBet && !rollsWithoutChips) return ["outOfChips"];
+    return game.view.match
+      ? ["topUp", {}, rollsWithoutChips && matchRollStep(game)]
+      : ["rebuy", { n: game.rebuy }];
+  if (!hasBets && !canBet && !rollsWithoutChips)
+    return [game.view.match ? "cannotBet" : "outOfChips"];
   if (game.view.paused_by) return ["pausedByPlayer"];
   if (game.view.match) return matchStep(game, !hasBets && canBet);
 

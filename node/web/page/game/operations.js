@@ -117,6 +117,8 @@ const IDEMPOTENT = ["ready", "roll"];
 // Receipt codes, as in node/game/receipts.py.
 const ALREADY_SEATED = 9;
 const GAME_CODES = 100;
+/** @type {Record<string, number[]>} The codes about chips, by their key in `plain.refused`. */
+const CHIP_CODES = { bet: [12, 17], amount: [13, 14, 37], topUp: [50, 51, 52] };
 
 /** The operations on their way to the table. Only this module writes it. */
 export const sending = {
@@ -192,7 +194,11 @@ async function sendTap() {
  * @param {Result} result
  */
 function refusalText({ refused, code = 0 }) {
-  return game.view.match && code >= GAME_CODES ? t("plain.refused.bet") : refused;
+  const key =
+    code >= GAME_CODES
+      ? "bet"
+      : Object.keys(CHIP_CODES).find((key) => CHIP_CODES[key].includes(code));
+  return game.view.match && key ? t(`plain.refused.${key}`) : refused;
 }
 
 /** @param {Promise<Result>[]} results */

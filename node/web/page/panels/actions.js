@@ -48,7 +48,7 @@ export function ask(question, values, option = undefined) {
 export const stopServing = () => post("guests?serves=false");
 
 export async function rebuy() {
-  if (await ask("rebuy", { count: game.rebuy })) submit([op.rebuy()]);
+  if (await ask(game.view.match ? "topUp" : "rebuy", { count: game.rebuy })) submit([op.rebuy()]);
 }
 
 /**

@@ -7,7 +7,6 @@ import { t } from "../texts/catalog.js";
 import { primaryButton } from "../ui/controls.js";
 import { closeSheet, openSheet } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
-import { avatar, colorOf } from "../ui/player.js";
 import { post } from "./actions.js";
 import { agreementControls, statusLine } from "./agreement.js";
 import { againText, countdown, phoneStartSwitch, tapButton } from "./phone_start.js";
@@ -73,7 +72,9 @@ function proposal() {
   const terms = game.view.next_game.terms.map(nodeText).join("; ");
   const name = formatNames(supporters);
   const plainKey = game.view.ended ? "panels.next.proposedSame" : "panels.next.continues";
-  const key = terms ? "panels.next.proposed" : plainKey;
+  // The first term is about the stacks, which a match does not show.
+  const isRematch = game.view.match && game.view.next_game.terms.length === 1;
+  const key = isRematch ? "panels.next.proposedMatch" : terms ? "panels.next.proposed" : plainKey;
   return offer && statusLine(t(key, { name, terms, count: supporters.length }));
 }
 
@@ -90,16 +91,18 @@ function controls(choices) {
   const isAlone =
     next.computers.length === 1 && game.validators.length > 1 && !next.consequences.length;
   const agreement = { ...next, remarks: isAlone ? [t("panels.stalled.alone")] : [] };
-  const consequences = next.consequences.map((text) => h("li", nodeText(text)));
+  const consequences = next.consequences
+    .filter(({ code }) => code !== "move_keeps_game") // The button's caption says that.
+    .map((text) => h("li", nodeText(text)));
   const hidesCaption = game.view.ended || next.terms.length > 0 || !continuesGame();
   /** @type {Choice[]} */
   const answers = [{ ...choices[0], fields: { offer: next.offer }, hidesCaption }];
   // One player's proposal of a new game must not keep the others from finishing this one.
   if (next.terms.length && next.consequences.length && !next.is_roll_held)
     answers.push({ prefix: "panels.stalled.continue" });
-  // A podium lists the devices only if the next game would have other computers.
+  // The devices are listed only if there are other computers than the screen names anyway.
   const ownComputers = game.members.filter(({ guest }) => !guest).map(({ name }) => name);
-  const listed = game.view.ended ? [...ownComputers, ...next.phones] : [];
+  const listed = [...(game.view.ended ? ownComputers : next.dealers), ...next.phones];
   const hasDeclined = next.declined.length > 0;
   return [
     offer ? offerControls(offer) : reasonLine(problem),
@@ -134,7 +137,7 @@ export function playAgain() {
     return h("div.play-again", why, proposal() || statusLine(t("panels.next.forGuests")));
   /** @type {Choice[]} */
   const choices = [{ prefix: "panels.next.playAgain", fields: { action: "new" } }];
-  if (!game.view.match?.is_over) choices.push({ prefix: "panels.next.keepStacks" });
+  if (!game.view.match) choices.push({ prefix: "panels.next.keepStacks" });
   const option = start && phoneStartSwitch(start);
   return h("div.play-again", why, againStatus(), option, controls(choices));
 }
@@ -144,19 +147,6 @@ export function againStatus() {
   const start = game.view.next_game.phone_start;
   if (!start?.id) return null;
   return (start.missing && countdown(start)) || h("p.again", { role: "status" }, againText(start));
-}
-
-function computers() {
-  /** @param {PlayerView} player @param {number} index */
-  const item = ({ name, votes }, index) => {
-    const isOffline = game.view.offline.includes(name);
-    const face = avatar(name, colorOf(index), isOffline ? "off" : "");
-    const state = isOffline
-      ? h("small.down", t("panels.stalled.offline"))
-      : h("small", t("panels.stalled.online"));
-    return votes && h("li", face, h("b", name), state);
-  };
-  return h("ul.computers wrapping", game.view.players.map(item));
 }
 
 function stalledSheet() {
@@ -182,7 +172,6 @@ function stalledSheet() {
       : ["panels.stalled.stuckTitle", "panels.stalled.stuckWhy"];
   const intro = [
     t(title, { name: formatList(offline), count: offline.length }),
-    shortfall > 0 && computers(),
     h("p", t(why, { needed: online.length + shortfall, count: game.validators.length })),
   ];
   if (!isOwner)

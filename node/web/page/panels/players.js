@@ -272,6 +272,7 @@ function playersSheet() {
   // Rebuys are limited, so one is offered only once half of the buy-in is lost.
   const mayRebuy =
     game.rebuy > 0 && game.rebuy >= game.view.buy_in / 2 && !game.isRemoved && isLive();
+  const rebuyKey = game.view.match ? "panels.confirm.topUp.action" : "panels.players.rebuy";
   return [
     t("panels.players.title"),
     h(
@@ -285,8 +286,7 @@ function playersSheet() {
     ),
     h(
       "div.table-controls wrapping",
-      mayRebuy &&
-        h("button.rebuy", { onclick: rebuy }, t("panels.players.rebuy", { n: game.rebuy })),
+      mayRebuy && h("button.rebuy", { onclick: rebuy }, t(rebuyKey, { n: game.rebuy })),
       (isOwner || game.isMember) && tableControls(),
       control("globe", t("language.title"), openLanguages, true),
     ),

@@ -8,7 +8,6 @@ import { ask, post } from "./actions.js";
 
 /** @import { Notice } from "./notices.js" */
 /** @typedef {Api<"AddressView">} Address */
-/** @typedef {{addresses: Address[], asks_for_hall: boolean}} Venue A lobby, or a table's view. */
 
 const RELAY = "relay";
 
@@ -30,7 +29,7 @@ function question(prefix, values) {
 /**
  * Return the questions that waiting phones have raised.
  *
- * @param {Venue} venue
+ * @param {{addresses: Address[], asks_for_hall: boolean}} view A lobby, or a table's view.
  * @returns {Generator<Notice>}
  */
 export function* seatQuestions({ addresses, asks_for_hall: asksForHall }) {

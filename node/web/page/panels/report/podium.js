@@ -34,16 +34,17 @@ function stepsOf(contenders) {
     const players = tied.slice(0, NAMES_PER_STEP);
     const names = players.map(({ name }) => name);
     if (tied.length > players.length) names.push(t("results.andOthers"));
-    return { place: index + 1, net, players, names };
+    const label = ranking.length > 1 ? ordinal(index + 1) : t("results.result");
+    return { place: index + 1, label, net, players, names };
   });
 }
 
 /** @param {Contender[]} ranking By net result, the best first. */
 export function podium(ranking) {
-  const steps = stepsOf(ranking).map(({ place, net, players, names }) => {
+  const steps = stepsOf(ranking).map(({ place, label, net, players, names }) => {
     const faces = players.map(({ name, color }) => avatar(name, color));
     const labels = names.map((name) => h("strong", name));
-    const block = h("p", h("b", ordinal(place)), netChips(net));
+    const block = h("p", h("b", label), netChips(net));
     return h(`li.place-${place} vbox`, h("div", faces), labels, block);
   });
   return h("ol.podium", { "aria-label": t("results.podium") }, steps);
@@ -90,12 +91,12 @@ function paint(report, headline) {
   pen.textAlign = "center";
   write(`${isolate(result.name)} · ${date(result.time_ms)}`, middle, 100, 34, "--soft", 960);
   write(headline, middle, 195, 76, "--ink", 960);
-  for (const { place, net, names } of stepsOf(game.players)) {
+  for (const { place, label, net, names } of stepsOf(game.players)) {
     const { x, y, metal } = STEPS[place - 1];
     pen.fillStyle = style(metal);
     pen.fillRect(x - 155, y, 310, FLOOR_Y - y);
     for (const [line, name] of names.reverse().entries()) write(name, x, y - 26 - 54 * line, 50);
-    write(ordinal(place), x, y + 85, 72, "--dark");
+    write(label, x, y + 85, 72, "--dark");
     write(signed(net), x, y + 145, 44, "--dark");
   }
   awardsOf(report).forEach(({ title, name, feat }, index, all) => {

@@ -34,9 +34,10 @@ export const rankingOf = ({ players }, myIdentity) =>
 /** @param {Line[]} ranking @param {Phase} phase @param {number} ranked How many have a place. */
 export function headline(ranking, phase, ranked) {
   const names = ranking.filter((player) => player.place === 1).map((player) => player.name);
+  if (ranked === 1)
+    return t(phase === "final" ? "results.alone" : "race.solo.other", { name: names[0] });
   if (!ranking.some((player) => player.net && player.place))
     return t(`results.headline.${phase}.even`);
-  if (ranked === 1) return t("results.alone", { name: names[0] });
   const nextPlace = ranking[names.length]?.place || ranked + 1;
   const count = nextPlace - 1;
   if (count > WINNERS_NAMED_MAX) return t(`results.headline.${phase}.crowd`, { count });
@@ -68,7 +69,8 @@ export function summary(name, charts, lines, phase, onHold, count) {
       ? t("results.undecided")
       : headline(ranking, phase, count);
   const hasWon = phase === "final" && me?.place === 1 && !isTied && count > 1;
-  const placeKey = isTied ? `results.tied.${phase}` : `results.place.${phase}`;
+  const rankKey = isTied ? `results.tied.${phase}` : `results.place.${phase}`;
+  const placeKey = count > 1 ? rankKey : "results.noWinner.mine";
   const settledText = hasWon ? t("results.youWin") : t(placeKey, { place, total: count });
   const placeText = me && onHold && mayMove(me) ? t("results.atLeast") : settledText;
   return banner(name, charts, h("h1", title), me, placeText);
@@ -106,7 +108,7 @@ function banner(name, charts, title, me, ownText) {
     "div.summary",
     { role: "status" },
     h("div", h("p.rules", facts.filter(Boolean).join(" · ")), title),
-    me && h("p.mine", h("span", ownText), me.net !== 0 && netChips(me.net)),
+    me && h("p.mine", h("span", ownText), netChips(me.net)),
   );
 }
 
@@ -192,7 +194,7 @@ export function leaders({ group, game, history }, myIdentity) {
   const count = totals.ranked;
   const hint = count > shown.length && t("results.excerpt", { shown: shown.length, count });
   const title = heading(isSeason ? t("results.mostWins") : t("results.thisGame"), hint);
-  return count > 0 && h("section.panel leaders", title, h("ol.list", items));
+  return count > 1 && h("section.panel leaders", title, h("ol.list", items));
 }
 
 /**

@@ -50,7 +50,20 @@ export async function openForm(nickname, group) {
   for (const key of AMOUNTS) newTable.values[key] = chips(reply.defaults[key]);
   showError();
   if (!MAIN_PRESETS.includes(reply.defaults.preset)) $("more-settings").setAttribute("open", "");
+  revealRules(isUnusual);
   $("new-table-title").focus();
+}
+
+/** Open the collapsed sections around an element. @param {?Element} element */
+function reveal(element) {
+  const section = element?.closest("details");
+  section?.setAttribute("open", "");
+  if (section) reveal(section.parentElement);
+}
+
+/** Open the advanced rules if `test` holds for one. @param {(rule: Api<"RuleField">) => unknown} test */
+function revealRules(test) {
+  if (gameRules().some((rule) => rule.is_advanced && test(rule))) reveal($("advanced-rules"));
 }
 
 /** Return to Home. Return false if the form was not open. */
@@ -79,7 +92,8 @@ function requestBody() {
   /** @type {Omit<Values, Amount> & Partial<Record<Amount, string | number>>} */
   const body = { ...values, rules: Object.fromEntries(entered.filter(isSet)) };
   for (const key of AMOUNTS)
-    body[key] = isAsked(key) ? (parseAmount(values[key]) ?? undefined) : undefined;
+    body[key] = isMatch() ? undefined : (parseAmount(values[key]) ?? undefined);
+  body.keep_stacks &&= !isMatch();
   return body;
 }
 
@@ -90,6 +104,7 @@ async function check() {
   if (checked !== newTable.values) return false;
   newTable.problem = reply.problem ?? "";
   redraw();
+  revealRules(ruleError);
   return true;
 }
 
@@ -112,12 +127,13 @@ async function create(event) {
   event.preventDefault();
   if (!(await check())) return;
   const refused = $("new-table").querySelector('[aria-invalid="true"]');
-  refused?.closest("details")?.setAttribute("open", "");
+  reveal(refused);
   refused?.scrollIntoView({ block: "center" });
   if (refused) return $(refused.id).focus();
   // The app's next state draws the lobby. Whoever cancels that returns to Home, not to the form.
   if (await send("create", "tables", requestBody()))
     newTable.values = /** @type {never} */ (undefined);
+  else if (newTable.values) revealRules(isUnusual); // They may have given a bet an unsound edge.
 }
 
 const chosenPreset = () =>
@@ -126,10 +142,12 @@ const chosenPreset = () =>
   );
 const gameRules = () => newTable.form.rules[newTable.values.preset];
 const isMatch = () => "hands" in chosenPreset().rules;
-/** A match has stakes in place of limits. @param {Amount} key */
-const isAsked = (key) => key === "buy_in" || !isMatch();
-/** @param {Api<"Pace">} pace */
-const timeOf = (pace) => ({ count: pace.betting_min_ms / 1000 });
+
+/** Return how long a pace gives to bet in the chosen format. @param {Api<"Pace">} pace */
+function paceText({ betting_min_ms: usualMs, quick_ms: quickMs }) {
+  const values = { n: usualMs / 1000, quick: quickMs / 1000 };
+  return t(isMatch() && quickMs < usualMs ? "newTable.paceTimes" : "newTable.paceTime", values);
+}
 
 /**
  * Return a rule's value as text, or undefined if the chosen game has no such rule.
@@ -141,6 +159,10 @@ const ruleValue = (name) =>
   chosenPreset().rules[name] ??
   gameRules().find((rule) => rule.name === name)?.default;
 
+/** Return true if a rule's value is not that of the chosen format. @param {Api<"RuleField">} rule */
+const isUnusual = (rule) =>
+  ruleValue(rule.name) !== (chosenPreset().rules[rule.name] ?? rule.default);
+
 /** @param {string} preset */
 function choosePreset(preset) {
   const { values, form } = newTable;
@@ -148,6 +170,7 @@ function choosePreset(preset) {
     ([name]) => KEPT_RULES.includes(name) && form.rules[preset].some((rule) => rule.name === name),
   );
   update({ preset, rules: Object.fromEntries(kept) });
+  revealRules(isUnusual);
 }
 
 /**
@@ -190,12 +213,7 @@ export function renderForm(app) {
         h(
           "details",
           { id: "more-settings" },
-          h(
-            "summary",
-            h("b", t("newTable.more")),
-            h("small", t("newTable.moreHint")),
-            icon("down"),
-          ),
+          summary(t("newTable.more"), t("newTable.moreHint")),
           presetGroup(t("newTable.otherFormats"), false),
           moreFields(app),
         ),
@@ -209,6 +227,9 @@ export function renderForm(app) {
     ),
   );
 }
+
+/** @param {string} title @param {string} hint */
+const summary = (title, hint) => h("summary", h("b", title), h("small", hint), icon("down"));
 
 /** Return the main formats, or the others. @param {string} legend @param {boolean} isMain */
 function presetGroup(legend, isMain) {
@@ -226,11 +247,7 @@ function presetGroup(legend, isMain) {
 function moreFields(app) {
   const { form, values } = newTable;
   /** @type {Option<string>[]} */
-  const paces = form.paces.map((pace) => [
-    pace.id,
-    t(`newTable.paces.${pace.id}`),
-    t("newTable.paceTime", timeOf(pace)),
-  ]);
+  const paces = form.paces.map((pace) => [pace.id, t(`newTable.paces.${pace.id}`), paceText(pace)]);
   /** @type {Option<boolean>[]} */
   const stackChoices = [
     [false, ...captioned("newTable.stackChoices.fresh")],
@@ -239,21 +256,30 @@ function moreFields(app) {
   const amounts = AMOUNTS.map((key) => {
     const label = t(`newTable.amounts.${key}`);
     const unreadable = parseAmount(values[key]) === null ? t("newTable.notANumber", { label }) : "";
-    return isAsked(key) && textField(key, label, unreadable, "numeric");
+    return textField(key, label, unreadable, "numeric");
   });
   const joining = gameRules().filter(({ name }) => name === "join_rule");
-  const others = gameRules().filter((rule) => !joining.includes(rule));
+  const others = gameRules().filter((rule) => !(joining.includes(rule) || rule.is_advanced));
+  const advanced = gameRules().filter((rule) => rule.is_advanced);
   return h(
     "div.fields",
     { id: `rules-${values.preset}` }, // A new id replaces the fields, and so their values.
     h("div", h("ul.list", joining.map(ruleField)), bluetoothSwitch(app)),
-    h("div.amounts", amounts),
-    values.group &&
+    !isMatch() && h("div.amounts", amounts), // A match has stakes and a score instead.
+    !isMatch() &&
+      values.group &&
       radioGroup("keep_stacks", t("newTable.stacks"), stackChoices, (keeps) =>
         update({ keep_stacks: keeps }),
       ),
     radioGroup("pace", t("newTable.pace"), paces, (pace) => update({ pace })),
     h("ul.list", others.map(ruleField)),
+    advanced.length > 0 &&
+      h(
+        "details",
+        { id: "advanced-rules" },
+        summary(t("newTable.advanced"), t("newTable.advancedHint")),
+        h("ul.list", advanced.map(ruleField)),
+      ),
   );
 }
 
@@ -266,10 +292,7 @@ function sign() {
     return value === null ? "?" : chips(value);
   };
   const figures = isMatch()
-    ? [
-        [t("newTable.hands"), ruleValue("hands")],
-        [t("newTable.chips"), amount("buy_in")],
-      ]
+    ? [[t("newTable.hands"), ruleValue("hands")]]
     : [
         [t("newTable.minimum"), amount("min_bet")],
         [t("newTable.maximum"), amount("max_bet")],
@@ -283,12 +306,13 @@ function sign() {
     h("p.game", hasText(`newTable.games.${game}`) ? t(`newTable.games.${game}`) : nodeText(game)),
     h(
       "dl",
-      { class: figures[1][1].length > 5 && "long" },
+      { class: figures.some(([, value]) => value.length > 5) && "long" },
       figures.map(([label, value]) => h("div", h("dt", label), h("dd", value))),
     ),
     odds && !isMatch() && h("p.game", t("newTable.odds", { odds })),
-    odds && isMatch() && ruleValue("hands") !== "1" && h("p.game", t("newTable.risingStakes")),
-    h("p", t("newTable.terms", { buyIn: amount("buy_in"), ...timeOf(pace) })),
+    isMatch() && ruleValue("hands") !== "1" && h("p.game", t("newTable.risingStakes")),
+    !isMatch() && h("p", t("newTable.buyIn", { buyIn: amount("buy_in") })),
+    h("p", paceText(pace)),
     minutes > 0 && h("p", t("newTable.minutes", { count: minutes })),
   );
 }

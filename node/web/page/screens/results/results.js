@@ -119,7 +119,7 @@ export function render({ app }) {
   report.load(`${reports.decisions} ${game.view.is_disputed}`, game.view.height);
   const openDetails = () => openReport(t("results.details"), report);
   const isRevealing = state.watchedChain === game.chain && report.data && hasPodium(report.data);
-  if (isRevealing) playFanfare();
+  if (isRevealing && game.totals.ranked > 1) playFanfare();
   return h(
     isRevealing ? "div.vbox revealing" : "div.vbox",
     { id: "results" },

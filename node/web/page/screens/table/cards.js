@@ -1,12 +1,13 @@
 /** @file A match for a player: the score, what the next roll can do, and the three cards. */
 
-import { affordableStake, cardStake, profit } from "../../game/amounts.js";
+import { cardRemedy, cardStake, profit } from "../../game/amounts.js";
 import { betTitle, blockedReason, plainBet } from "../../game/bets.js";
 import { betting, placeBet, takeDown } from "../../game/betting.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
 import { aboutPlayer, ordinal, shortName, signed } from "../../lib/format.js";
 import { game, redraw } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
+import { rebuy } from "../../panels/actions.js";
 import { t } from "../../texts/catalog.js";
 import { primaryButton, rowText, singleClick } from "../../ui/controls.js";
 import { closeSheet, openSheet, toast } from "../../ui/dialog.js";
@@ -14,7 +15,7 @@ import { $, h, patch } from "../../ui/dom.js";
 import { chipRow } from "./chips.js";
 import { roomyScreen } from "./felt.js";
 import { handDetail, handName } from "./match_board.js";
-import { raceRows, soleLeader } from "./race.js";
+import { closingText, raceRows, soleLeader } from "./race.js";
 import { state } from "./state.js";
 
 /** @type {Record<string, string>} The bet from before the target that a card continues. */
@@ -51,10 +52,11 @@ function stakesOn(name) {
 function card(name) {
   const area = /** @type {BettingArea} */ (game.areas.get(name));
   const [n, stakes] = [cards.prices[name], stakesOn(name)];
-  const isShort = affordableStake(game, name, Infinity) && !affordableStake(game, name);
-  const limit = t(isShort ? "plain.tooFewChips.label" : "plain.atLimit.label");
-  const advice = t(isShort ? "plain.tooFewChips.hint" : "plain.atLimit.hint");
-  const refusal = blockedReason(game) || (n ? "" : `${titleOf(name)}: ${advice}`);
+  const remedy = n ? "" : cardRemedy(game, name, removableBets());
+  const limit = remedy && t(`plain.noBet.${remedy}.label`);
+  const advice = remedy && remedy !== "topUp" && t(`plain.noBet.${remedy}.hint`);
+  const refusal = blockedReason(game) || (advice && `${titleOf(name)}: ${advice}`);
+  const act = () => (n ? placeBet(name, n, titleOf(name)) : rebuy());
   const isGuarded = Boolean(cards.guardTimer);
   const wins = t(area.win ? "table.odds.wins" : "plain.winsAtLeast", { n: profit(area, n) || n });
   const price = t(stakes.length ? "plain.addToBet" : "table.placeBet", { n });
@@ -63,7 +65,7 @@ function card(name) {
     {
       id: `bet-${name.replace(" ", "-")}`,
       "aria-disabled": refusal || isGuarded ? "true" : null,
-      onclick: () => isGuarded || (refusal ? toast(refusal) : placeBet(name, n, titleOf(name))),
+      onclick: () => isGuarded || (refusal ? toast(refusal) : act()),
     },
     h("span.what", h("b", titleOf(name)), " ", h("small", plainBet(game, name)?.[1])),
     chipRow(stakes, 1),
@@ -145,11 +147,11 @@ function takeBackSheet() {
     };
     return h(
       "li",
-      rowText(bet, t(`plain.takeBack.${note}`, { count: stakes[name] })),
+      rowText(bet, t(`plain.takeBack.${note}`, { n: stakes[name] })),
       isFree && h("button.compact", button, t("plain.takeBack.button")),
     );
   });
-  const all = t("plain.takeBack.all", { count: total(free.map((name) => stakes[name])) });
+  const all = t("plain.takeBack.all", { n: total(free.map((name) => stakes[name])) });
   return [
     t("plain.takeBack.title"),
     rows.length ? h("ul.list", rows) : h("p", t("table.myBets.none")),
@@ -178,7 +180,7 @@ function updatePrices(offered) {
 /** Draw the score and the cards in place of the betting areas. @param {Api<"MatchView">} match */
 export function drawCards(match) {
   // A ranking would give away the podium.
-  if (match.is_over) return patch($("felt"), h("h2.suspense", t("race.over")));
+  if (match.is_over) return patch($("felt"), h("h2.suspense", closingText()));
   const offered = offeredBets();
   updatePrices(offered);
   const { point, isMember, displayedBets, places } = game;

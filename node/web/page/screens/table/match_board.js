@@ -10,7 +10,16 @@ import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
 import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { avatar } from "../../ui/player.js";
-import { hasLeader, layOutRace, nameTag, netOn, race, raceRows, soleLeader } from "./race.js";
+import {
+  closingText,
+  hasLeader,
+  layOutRace,
+  nameTag,
+  netOn,
+  race,
+  raceRows,
+  soleLeader,
+} from "./race.js";
 import { state } from "./state.js";
 
 /** @import { RaceRow } from "./race.js" */
@@ -24,7 +33,7 @@ const BOARD_HEIGHT_PX = 600;
 export function drawMatchBoard(match) {
   patch($("progress"), progress(match), !match.is_over && [shooterCard(), crowdSplit()]);
   // A ranking would give away the podium.
-  if (match.is_over) return patch($("felt"), h("h2.suspense", t("race.over")));
+  if (match.is_over) return patch($("felt"), h("h2.suspense", closingText()));
   drawBoard($("felt"), match, h("p.prompt", promptText(match)));
 }
 
@@ -145,6 +154,7 @@ const introduction = (rows) => [
 function leadHeading(rows) {
   const [first, second] = rows;
   if (!first?.place) return h("h2", t("race.goal"));
+  if (game.isSolo) return h("h2", aboutPlayer("race.solo", first));
   if (!hasLeader(rows)) return h("h2", t("race.noLeader"));
   if (!second?.place) return h("h2", aboutPlayer("race.leadsAlone", first));
   if (second.place === 1) return h("h2", t("race.tied"));

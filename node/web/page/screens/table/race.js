@@ -48,10 +48,15 @@ export function raceRows() {
  * @param {RaceRow[]} rows
  */
 export const hasLeader = ([first, ...others]) =>
-  Boolean(first?.place) && !others.some(({ net, bets }) => bets.length && net > first.net);
+  !game.isSolo &&
+  Boolean(first?.place) &&
+  !others.some(({ net, bets }) => bets.length && net > first.net);
 
 /** Return the player who leads alone, if there is one. @param {RaceRow[]} rows */
 export const soleLeader = (rows) => (hasLeader(rows) && rows[1]?.place !== 1 ? rows[0] : null);
+
+/** Return what a match says between its last roll and its result. */
+export const closingText = () => t(game.totals.ranked > 1 ? "race.over" : "race.overAlone");
 
 /** Return a player's avatar and name, marked if they shoot or are done. @param {RaceRow} row */
 export const nameTag = ({ name, color, slot, me, ready }) =>
@@ -93,7 +98,7 @@ export function race(rows) {
     return h(
       `li.${plainColor}${row.place === 1 && hasLeader(rows) ? " first" : ""}`,
       { id: `racer-${row.slot}`, "data-seat": row.slot },
-      h("b.race-place", row.place || "–"),
+      h("b.race-place", game.isSolo ? "" : row.place || "–"),
       nameTag(row),
       h("div.track", h("b", signed(row.net)), h("i")),
       h("p.riding", riding(row)),

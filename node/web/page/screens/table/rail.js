@@ -69,6 +69,7 @@ const PROMPTED_ACTIONS = {
   odds: suggestedBet("odds"),
   repeat: repeatBets,
   rebuy: () => submit([op.rebuy()]),
+  topUp: () => submit([op.rebuy()]),
   ready: () => submit([op.ready()]),
   skip: () => submit([op.ready()]),
   resume: () => submit([op.setPaused(false)]),
@@ -142,7 +143,7 @@ export function drawRail() {
   };
   if (!hidesResult(game))
     rail.myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
-  const isBroke = !isMatch && step === "rebuy" && !rail.myChips.available;
+  const isBroke = step === "rebuy" && !rail.myChips.available;
   const countdown = !isBlocked && !betting.tool && countdownOf(game);
   // Screen readers get the countdown from the status area.
   const ring =
