@@ -19,7 +19,6 @@ import * as results from "./screens/results/results.js";
 import { arrangeBigScreen } from "./screens/table/big_screen.js";
 import { connect } from "./screens/table/connection.js";
 import { drawTable, updateModel } from "./screens/table/table.js";
-import * as topBar from "./screens/table/top_bar.js";
 import { t } from "./texts/catalog.js";
 import { refreshSheet, toast } from "./ui/dialog.js";
 import { $, keepUntranslated, patch } from "./ui/dom.js";
@@ -39,13 +38,10 @@ function draw() {
   const state = { app, game };
   const isHome = app.stage === "home" && app.has_home;
   const ended = endedScreen();
-  const screen = ended || results.render(state) || (isHome ? home : lobby).render(state);
+  const screen = ended || results.render() || (isHome ? home : lobby).render(state);
   patch($("screen"), screen);
   $("table").hidden = Boolean(screen);
-  if (game && !screen) {
-    if (!isBigScreen) patch($("bar"), topBar.render(state));
-    drawTable();
-  }
+  if (game && !screen) drawTable();
   if (hasControls) {
     patch($("warnings"), !ended && warningList(state));
     patch($("overlay"), !ended && renderOverlay());

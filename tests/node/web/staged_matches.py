@@ -65,7 +65,7 @@ def show_ending(
     page.evaluate(script, msgspec.json.encode(report).decode())
     view = replace(ENDING, ended=True)
     send_event(page, "table", game_page_state(view_fixtures.RULES, view))
-    page.locator(".summary").wait_for()
+    page.locator(".summary").wait_for(state="attached")
     return page
 
 

@@ -76,8 +76,45 @@ def test_only_a_page_that_saw_the_end_reveals_the_podium(show: Open, saw_the_end
     assert page.evaluate("vibrations").count(250) == saw_the_end
     page.emulate_media(reduced_motion="no-preference")
     expect(page.locator(".place-1")).to_have_css(
-        "animation-name", "rise" if saw_the_end else "none"
+        "animation-name", "reveal" if saw_the_end else "none"
     )
+
+
+@pytest.mark.parametrize(
+    ("nets", "title", "is_win"),
+    [
+        ({"Anna": 9, "Ben": 5}, "You win!", True),
+        ({"Anna": 9, "Ben": 9, "Carla": 1}, "Anna and Ben share first place.", True),
+        ({"Anna": 5, "Ben": 9}, "Ben wins this game.", False),
+    ],
+    ids=["won", "tied", "lost"],
+)
+def test_win_fills_only_a_winners_screen(
+    show: Open, nets: dict[str, int], title: str, *, is_win: bool
+) -> None:
+    page = show_ending(show(ENDING), nets)
+    page.set_viewport_size(SMALL)
+    expect(page.locator(".summary h1")).to_have_text(title)
+    expect(page.locator(".victory")).to_have_count(int(is_win))
+    assert page.evaluate("document.getAnimations().length") == 0
+    assert_accessible(page)
+    page.emulate_media(reduced_motion="no-preference")
+    expect(page.locator(".confetti")).to_be_visible(visible=is_win)
+
+
+def test_winners_screen_tells_nothing_before_first_place_appears(show: Open) -> None:
+    page = show(ENDING)
+    page.emulate_media(reduced_motion="no-preference")
+    page.clock.install(time=0)
+    page.clock.pause_at(1)
+    page.evaluate("""() => new MutationObserver(
+      () => document.getAnimations().forEach((each) => each.pause()),
+    ).observe(document.body, { childList: true, subtree: true })""")
+    show_ending(page, {"Anna": 9, "Ben": 5})
+    expect(page.locator(".victory, .confetti")).to_have_count(0)
+    assert not re.search("Anna|win|1st", page.locator("#results").aria_snapshot())
+    page.clock.run_for(1_800)
+    expect(page.locator(".victory .confetti")).to_be_visible()
 
 
 def test_ending_offers_to_merge_the_row_of_a_new_device(show: Open) -> None:

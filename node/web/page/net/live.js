@@ -14,7 +14,7 @@ import {
   tryNextServer,
 } from "./servers.js";
 import { LiveSocket } from "./socket.js";
-import { claimSeat, isTabActive } from "./tabs.js";
+import { claimSeat, isReplaced, isTabActive } from "./tabs.js";
 
 const FIRST_STATE_TIMEOUT_MS = 5_000;
 const HALL_CONNECT_TIMEOUT_MS = 30_000; // For the handshake, and again for the hello.
@@ -37,7 +37,7 @@ const BARE_TABLE = /** @type {App} */ ({ stage: "table" });
  * @property {(state: TableState) => void} onState It may throw an Error to reject the state.
  * @property {(dice: Api<"DiceMessage">) => void} onDice Called with dice that precede their state.
  * @property {(message: string) => void} onDisconnect Called with the reason, which may be "".
- * @property {() => void} onReplaced Called when a newer tab takes over.
+ * @property {() => void} onReplaced Called when another tab takes over.
  */
 
 /** @type {AppListener} */
@@ -269,8 +269,12 @@ const pause = () => new Promise((resolve) => (resume = resolve));
 export function followTable(listener) {
   tableListener = listener;
   claimSeat(() => {
-    listener.onReplaced();
-    disconnectIfIdle();
+    if (isReplaced) {
+      listener.onReplaced();
+      return disconnectIfIdle();
+    }
+    connection.socket?.close(); // The tab plays again from the first state of a new socket.
+    resume();
   });
 }
 

@@ -3,13 +3,14 @@
 import { formatList, formatNames, nodeText, ownerName } from "../lib/format.js";
 import { game } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
+import { playHere } from "../net/tabs.js";
 import { t } from "../texts/catalog.js";
-import { primaryButton } from "../ui/controls.js";
+import { captioned, primaryButton } from "../ui/controls.js";
 import { closeSheet, openSheet } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
 import { post } from "./actions.js";
 import { agreementControls, statusLine } from "./agreement.js";
-import { againText, countdown, phoneStartSwitch, tapButton } from "./phone_start.js";
+import { againText, countdown, tapButton } from "./phone_start.js";
 
 /** @import { Choice } from "./agreement.js" */
 
@@ -125,6 +126,10 @@ function controls(choices) {
  * Return the Play again control for the results of the current game, or null if there is none.
  */
 export function playAgain() {
+  if (game.isInOtherTab) {
+    const button = primaryButton(captioned("table.step.playHere"), { onclick: playHere });
+    return h("div.play-again", statusLine(t("table.status.otherTab.title")), button);
+  }
   if (!isConnectedMember() || !game.view.ended) return null;
   const why = reasonLine(game.view.next_game.reason);
   const start = game.view.next_game.phone_start;
@@ -138,8 +143,7 @@ export function playAgain() {
   /** @type {Choice[]} */
   const choices = [{ prefix: "panels.next.playAgain", fields: { action: "new" } }];
   if (!game.view.match) choices.push({ prefix: "panels.next.keepStacks" });
-  const option = start && phoneStartSwitch(start);
-  return h("div.play-again", why, againStatus(), option, controls(choices));
+  return h("div.play-again", why, againStatus(), controls(choices));
 }
 
 /** Return the line about the phones' taps on Again, if those can start the next match. */

@@ -74,12 +74,19 @@ export function qrFigure() {
   return h("figure.qr", image, networks, caption);
 }
 
-/** Return the QR code for phones, unless none can join. @param {string} title */
-export function joinCode(title) {
+/** Return the choice of the network, if this is the table's screen and its code names one. */
+export const screenNetworkSwitch = () =>
+  isTableScreen && !game.site_link && networkSwitch(game.guest_networks, game.guest_address);
+
+/**
+ * Return the QR code for phones, unless none can join.
+ *
+ * @param {string} title
+ * @param {Child} [networks] The control below the address.
+ */
+export function joinCode(title, networks = screenNetworkSwitch()) {
   const src = qrSource(game);
   if (!src || game.view.locked) return null;
-  const networks =
-    isTableScreen && !game.site_link && networkSwitch(game.guest_networks, game.guest_address);
   const caption = h("figcaption", h("b", title), addressToType(game.guest_address), networks);
   return h("figure.join-code hbox", h("img", { src, alt: "" }), caption);
 }

@@ -64,16 +64,15 @@ export function summary(name, charts, lines, phase, onHold, count) {
   /** @param {Line} line */
   const mayMove = (line) =>
     lines.some((other) => other !== line && Math.abs(other.net - line.net) <= onHold);
-  const title =
-    onHold && ranking.slice(0, 1).every(mayMove)
-      ? t("results.undecided")
-      : headline(ranking, phase, count);
   const hasWon = phase === "final" && me?.place === 1 && !isTied && count > 1;
+  const settledTitle = hasWon ? t("results.youWin") : headline(ranking, phase, count);
+  const title =
+    onHold && ranking.slice(0, 1).every(mayMove) ? t("results.undecided") : settledTitle;
   const rankKey = isTied ? `results.tied.${phase}` : `results.place.${phase}`;
   const placeKey = count > 1 ? rankKey : "results.noWinner.mine";
-  const settledText = hasWon ? t("results.youWin") : t(placeKey, { place, total: count });
+  const settledText = t(placeKey, { place, total: count });
   const placeText = me && onHold && mayMove(me) ? t("results.atLeast") : settledText;
-  return banner(name, charts, h("h1", title), me, placeText);
+  return banner(name, charts, h("h1", { class: hasWon && "sole-winner" }, title), me, placeText);
 }
 
 /**

@@ -7,11 +7,13 @@ import { isOwner } from "../../lib/viewer.js";
 import { post } from "../../panels/actions.js";
 import { agreementControls } from "../../panels/agreement.js";
 import { linkReach } from "../../panels/invite.js";
+import { languageButton } from "../../panels/language.js";
 import { noticeRow } from "../../panels/notices.js";
 import { countdown, phoneStartSwitch } from "../../panels/phone_start.js";
 import { removedList } from "../../panels/players.js";
-import { programLinks } from "../../panels/program.js";
+import { openProblems, programLinks, quit } from "../../panels/program.js";
 import { addressToType, lobbyCode, networkSwitch } from "../../panels/qr_code.js";
+import { optionsButton } from "../../panels/screen_options.js";
 import { addressList, seatQuestions } from "../../panels/seats.js";
 import { t } from "../../texts/catalog.js";
 import { rowText, singleClick, switchButton } from "../../ui/controls.js";
@@ -66,17 +68,10 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
   const { has_agreed: hasAgreed, must_confirm: mustConfirm } = lobby.agreement;
   const status = mustConfirm ? "changed" : hasAgreed ? "joined" : "invited";
   const starter = lobby.phone_start?.starter;
-  const leave = async () => {
-    const affectsOthers = lobby.is_host && lobby.players.length > 1;
-    const question = {
-      title: t("lobby.confirmClose.title"),
-      text: t("lobby.confirmClose.text"),
-      action: t("lobby.close"),
-    };
-    if (!affectsOthers || (await confirm(question))) await post("app/home");
-  };
+  const onTable = isOnTable(lobby);
+  const leaveText = lobby.is_host ? t("lobby.close") : t("lobby.leave");
   return h(
-    lobby.is_host && lobby.is_table ? "main.split on-table" : "main.split",
+    onTable ? "main.split on-table" : "main.split",
     { id: "lobby" },
     h(
       "section.cloth",
@@ -84,8 +79,9 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         "header",
         h("strong.title", lobby.table),
         h("span.rules", termsLine(lobby)),
-        h("button.link", { onclick: leave }, lobby.is_host ? t("lobby.close") : t("lobby.leave")),
-        programLinks(),
+        onTable
+          ? [optionsButton(screenOptions), languageButton()]
+          : [h("button.link", { onclick: () => leave(lobby) }, leaveText), programLinks()],
       ),
       h("div.middle", lobby.is_host ? invitation(lobby) : welcome(lobby, status)),
     ),
@@ -107,17 +103,56 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         lobby.internet_notice && h("p.note", icon("info"), nodeText(lobby.internet_notice)),
         lobby.bluetooth && h("p.note", icon("info"), nodeText(bluetoothNotice)),
         h("p.note", icon("info"), toleranceText(lobby)),
-        lobby.is_host && (lobby.qr.length > 0 || lobby.is_table) && tableScreenOption(lobby),
-        lobby.phone_start && phoneStartSwitch(lobby.phone_start),
+        onTable
+          ? h("p.note", icon("phone"), t("lobby.tableScreenHints.on", lobby))
+          : switches(lobby),
         starter && h("p.awaiting", { role: "status" }, t("lobby.starter", { name: starter })),
         countdown(lobby.phone_start),
         progress && h("p.awaiting", { role: "status" }, nodeText(progress)),
-        phonesOption(),
         !progress && h("div.choices wrapping", startControls(lobby)),
       ),
     ),
   );
 }
+
+/** Return true if this computer is the table, which the whole room reads. @param {LobbyState} lobby */
+const isOnTable = (lobby) => lobby.is_host && lobby.is_table;
+
+/** @param {LobbyState} lobby */
+async function leave(lobby) {
+  const affectsOthers = lobby.is_host && lobby.players.length > 1;
+  const question = {
+    title: t("lobby.confirmClose.title"),
+    text: t("lobby.confirmClose.text"),
+    action: t("lobby.close"),
+  };
+  if (!affectsOthers || (await confirm(question))) await post("app/home");
+}
+
+/** Return the switches and links of the table's screen, as long as that shows its lobby. */
+function screenOptions() {
+  const { lobby } = app;
+  if (app.stage === "table" || !lobby || !isOnTable(lobby)) return null;
+  /** @param {string} label @param {OnClick} onclick */
+  const button = (label, onclick) => h("button.secondary", { onclick }, label);
+  return [
+    switches(lobby),
+    lobby.has_network && [
+      networkSwitch(lobby.networks, lobby.address),
+      copyButton(),
+      linkOptions(lobby),
+    ],
+    h("div.pair", button(t("program.problems"), openProblems), button(t("program.quit"), quit)),
+    button(t("lobby.close"), () => leave(lobby)),
+  ];
+}
+
+/** @param {LobbyState} lobby */
+const switches = (lobby) => [
+  lobby.is_host && (lobby.qr.length > 0 || lobby.is_table) && tableScreenOption(lobby),
+  lobby.phone_start && phoneStartSwitch(lobby.phone_start),
+  phonesOption(),
+];
 
 /** @param {LobbyState} lobby */
 const tableScreenOption = ({ is_table: isOn, you }) =>
@@ -163,25 +198,33 @@ const invitation = (lobby) =>
     : [TOSSED_DICE, statusText(lobby.bluetooth ? "hostOverBluetooth" : "hostWithoutNetwork")];
 
 /** @param {LobbyState} lobby */
-const linkAndCode = ({ address, link, networks, qr, internet_notice: notice }) => [
-  statusText(qr.length ? "host" : "hostWithoutPhones"),
-  qr.length > 0 && lobbyCode(qr),
-  h(
-    "div.address hbox wrapping",
-    networkSwitch(networks, address),
-    address &&
-      h(
-        "p",
-        h("small", addressToType(address) ? t("lobby.typeAddress") : t("lobby.leadsTo")),
-        h("b", address),
-      ),
+function linkAndCode(lobby) {
+  const { address, networks, qr } = lobby;
+  const caption = addressToType(address) ? t("lobby.typeAddress") : t("lobby.leadsTo");
+  const hasControls = !isOnTable(lobby);
+  return [
+    statusText(qr.length ? "host" : "hostWithoutPhones"),
+    qr.length > 0 && lobbyCode(qr),
     h(
-      "button.secondary",
-      { onclick: () => copyText("lobby-link") },
-      icon("link"),
-      t("lobby.copyLink"),
+      "div.address hbox wrapping",
+      hasControls && networkSwitch(networks, address),
+      address && h("p", h("small", caption), h("b", address)),
+      hasControls && copyButton(),
     ),
-  ),
+    hasControls && linkOptions(lobby),
+  ];
+}
+
+const copyButton = () =>
+  h(
+    "button.secondary copy-link",
+    { onclick: () => copyText("lobby-link") },
+    icon("link"),
+    t("lobby.copyLink"),
+  );
+
+/** @param {LobbyState} lobby */
+const linkOptions = ({ address, link, qr, internet_notice: notice }) => [
   qr.length > 0 && linkReach(link, Boolean(notice), address),
   h("button.trouble", { onclick: openDoctor }, t("doctor.title")),
   h("span.visually-hidden", { id: "lobby-link", "aria-hidden": "true" }, link),

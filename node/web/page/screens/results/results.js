@@ -1,11 +1,12 @@
 /** @file The screen at the end of a game. */
 
 import { ownerName } from "../../lib/format.js";
-import { game, redraw } from "../../lib/store.js";
-import { hasControls, isBigScreen, isOwner } from "../../lib/viewer.js";
+import { app, game, redraw } from "../../lib/store.js";
+import { hasControls, isBigScreen, isOwner, isTableScreen } from "../../lib/viewer.js";
 import { request } from "../../net/api.js";
 import { againStatus, playAgain } from "../../panels/next_game.js";
-import { joinCode } from "../../panels/qr_code.js";
+import { phoneStartSwitch } from "../../panels/phone_start.js";
+import { joinCode, screenNetworkSwitch } from "../../panels/qr_code.js";
 import { awards, podium } from "../../panels/report/podium.js";
 import {
   drawSummary,
@@ -18,14 +19,16 @@ import {
   setAlias,
 } from "../../panels/report/report.js";
 import * as sections from "../../panels/report/sections.js";
+import { optionsButton } from "../../panels/screen_options.js";
 import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
-import { toast } from "../../ui/dialog.js";
+import { closeSheet, toast } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { state } from "./state.js";
 
 const LAST_ROLL_MS = 3000; // A game's last roll stays on the screen for this long.
 const WINNER_DELAY_MS = 1800; // report.css reveals first place after this time.
+const CONFETTI = h("div.confetti", { "aria-hidden": "true" }, Array(60).fill(h("i")));
 
 /** Return the content of the screen at the end of a game. @param {Api<"ReportReply">} report */
 function drawEnding(report) {
@@ -43,7 +46,7 @@ function drawEnding(report) {
         isUnmerged &&
           h("p.panel", t("results.ownRow", { host: ownerName(game.host), name: game.myName })),
         hasControls && sections.newDevices(standings.new_devices, setAlias),
-        (isOwner || isBigScreen) && joinCode(t("results.scan")),
+        (isOwner || isBigScreen) && joinCode(t("results.scan"), false),
         sections.leaders(standings, me),
       ),
     ),
@@ -82,12 +85,26 @@ function drawLastState(error) {
   ];
 }
 
-/** Play the fanfare as the winner appears, once for each table. */
-function playFanfare() {
-  if (state.fanfareChain === game.chain) return;
-  state.fanfareChain = game.chain;
-  const isAnimated = matchMedia("(prefers-reduced-motion: no-preference)").matches;
-  setTimeout(() => cue("fanfare"), isAnimated ? WINNER_DELAY_MS : 0);
+/** Hold the fanfare and the winner's colors back until first place appears, once for each table. */
+function beginReveal() {
+  if (state.revealedChain === game.chain) return;
+  state.revealedChain = game.chain;
+  closeSheet();
+  state.hidesWinner = matchMedia("(prefers-reduced-motion: no-preference)").matches;
+  const showWinner = () => {
+    state.hidesWinner = false;
+    if (game.totals.ranked > 1) cue("fanfare");
+    redraw();
+  };
+  setTimeout(showWinner, state.hidesWinner ? WINNER_DELAY_MS : 0);
+}
+
+/** Return true if the viewer has or shares first place of several. @param {Api<"ReportReply">} report */
+function hasWon(report) {
+  if (isBigScreen || game.verificationFailed || !hasPodium(report)) return false;
+  const { players, ranked } = report.standings.game;
+  const me = players.find(({ devices }) => devices.includes(ownKey()));
+  return me?.place === 1 && ranked > 1;
 }
 
 async function goHome() {
@@ -95,12 +112,21 @@ async function goHome() {
   if (!reply.stage && reply.error) toast(reply.error);
 }
 
-/**
- * Return the screen if the game has ended, otherwise null.
- *
- * @param {State} latest
- */
-export function render({ app }) {
+/** Return the controls other than Play again. @param {Report} report */
+function options(report) {
+  const start = isOwner && game.view.next_game.phone_start;
+  const openDetails = () => openReport(t("results.details"), report);
+  return [
+    start && phoneStartSwitch(start),
+    screenNetworkSwitch(),
+    app.has_home && h("button.secondary", { onclick: goHome }, t("results.home")),
+    report.data && h("button.secondary", { onclick: openDetails }, t("results.details")),
+    pictureButton(report),
+  ];
+}
+
+/** Return the screen if the game has ended, otherwise null. */
+export function render() {
   if (!game?.view.ended) {
     state.watchedChain = game?.chain ?? "";
     state.showsLastHand = game?.view.minutes_left === 0 || game?.view.match?.next_stake === 0;
@@ -117,11 +143,11 @@ export function render({ app }) {
   if (state.finalReport?.id !== game.chain) state.finalReport = new Report(game.chain);
   const report = state.finalReport;
   report.load(`${reports.decisions} ${game.view.is_disputed}`, game.view.height);
-  const openDetails = () => openReport(t("results.details"), report);
   const isRevealing = state.watchedChain === game.chain && report.data && hasPodium(report.data);
-  if (isRevealing && game.totals.ranked > 1) playFanfare();
+  if (isRevealing) beginReveal();
+  const showsWin = report.data && !state.hidesWinner && hasWon(report.data);
   return h(
-    isRevealing ? "div.vbox revealing" : "div.vbox",
+    `div.vbox${isRevealing ? " revealing" : ""}${showsWin ? " victory" : ""}`,
     { id: "results" },
     game.verificationFailed &&
       h("p.warning wood", { role: "alert" }, t("results.verificationFailed")),
@@ -131,10 +157,9 @@ export function render({ app }) {
       h(
         "footer.wood",
         app.practice && h("p.unsaved", t("results.notSaved")),
-        app.has_home && h("button.secondary", { onclick: goHome }, t("results.home")),
-        report.data && h("button.secondary", { onclick: openDetails }, t("results.details")),
-        pictureButton(report),
+        isTableScreen ? optionsButton(() => options(report)) : options(report),
         playAgain(),
       ),
+    isRevealing && showsWin && CONFETTI,
   );
 }

@@ -24,6 +24,7 @@ import { hasControls, isBigScreen, isOwner, isTableScreen } from "../../lib/view
 import * as guest from "../../net/guest.js";
 import { followTable } from "../../net/live.js";
 import { hasFailedOver, isDirect } from "../../net/servers.js";
+import { isReplaced } from "../../net/tabs.js";
 import { hasLeft } from "../../panels/actions.js";
 import { t } from "../../texts/catalog.js";
 import { closeSheet, toast } from "../../ui/dialog.js";
@@ -93,11 +94,12 @@ export function connect({ comesFromLobby, onGuestUpdate }) {
     if (game) {
       game.connectionError = message || t("table.blocked.disconnected");
       game.disconnectedAt = Math.min(game.disconnectedAt, performance.now());
+      game.isInOtherTab = isReplaced;
       redraw();
     } else if (message) patch($("hint"), message);
   };
   const onReplaced = () => {
-    connection.isInOtherTab = true;
+    connection.shouldSit ||= !isOwner;
     if (game) game.isInOtherTab = true;
     guest.stopAsking();
     redraw();
@@ -131,7 +133,7 @@ function onState(next, onGuestUpdate) {
   const model = checkedGame({ ...next, view });
   // A table's screen would lose its full screen and its sound, with nobody there to click.
   if (isOwner && !isBigScreen && before && model.gameId !== before.gameId) return location.reload();
-  setGame({ ...model, isInOtherTab: connection.isInOtherTab });
+  setGame({ ...model, isInOtherTab: isReplaced });
   if (hasMoved) leaveTable(before);
   else game.move = before?.move;
   if (hasGuestKey) guest.useTable(game);

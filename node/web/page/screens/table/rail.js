@@ -15,6 +15,7 @@ import { op, submit } from "../../game/operations.js";
 import { countdownOf } from "../../game/stickman.js";
 import { chips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
+import { playHere } from "../../net/tabs.js";
 import { post } from "../../panels/actions.js";
 import { openStalled } from "../../panels/next_game.js";
 import { t } from "../../texts/catalog.js";
@@ -22,7 +23,7 @@ import { $, h, patch } from "../../ui/dom.js";
 import { openMyBets } from "./bet_sheets.js";
 import { openTakeBack, removableBets } from "./cards.js";
 import { chipTray } from "./chips.js";
-import { dial, hidesResult, showThrow } from "./stage.js";
+import { dial, hidesEnding, hidesResult, showThrow } from "./stage.js";
 import { state } from "./state.js";
 
 /** @import { NextStep, Step } from "../../game/next_step.js" */
@@ -62,7 +63,7 @@ const throwDice = (aim) => showThrow(game, submit([op.roll()]), aim);
  * @type {Partial<Record<Step, (aim: number) => unknown>>}
  */
 const PROMPTED_ACTIONS = {
-  playHere: () => location.reload(),
+  playHere,
   sit: () => submit([op.sit()]),
   pass: suggestedBet("pass"),
   come: suggestedBet("come"),
@@ -124,6 +125,7 @@ function betsButton() {
 }
 
 export function drawRail() {
+  if (hidesEnding(game)) return;
   const isMatch = Boolean(game.view.match);
   const [step, values, secondaryStep] = nextStep(game, betting);
   rail.tapGuard = updateTapGuard(rail.tapGuard, [step, secondaryStep], rail.isHandlingTap);

@@ -8,7 +8,7 @@
  */
 
 import { areaOf } from "../../game/model.js";
-import { redraw } from "../../lib/store.js";
+import { game, redraw } from "../../lib/store.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
 import { colorOf, playerClass } from "../../ui/player.js";
@@ -38,6 +38,9 @@ const now = () => Number(document.timeline.currentTime);
 
 /** Return true while dice with a known result are still moving. A redraw follows. */
 export const isLanding = () => motion.landing !== null && motion.landing.playState !== "finished";
+
+/** Return true while dice or chips are above the felt. */
+export const isMoving = () => $("thrown").hasChildNodes() || $("paid").hasChildNodes();
 
 /** Return the milliseconds until the dice of the latest result lie still. */
 export const msUntilLanded = () => Math.max(0, motion.landsAt - now());
@@ -86,7 +89,11 @@ function spawn(part, nodes) {
  * @param {Animation} animation
  */
 function clearAfter(part, animation) {
-  animation.onfinish = () => animation.playState === "finished" && spawn(part, []);
+  animation.onfinish = () => {
+    if (animation.playState !== "finished") return;
+    spawn(part, []);
+    if (game.view.match?.is_over) redraw(); // See `hidesEnding`.
+  };
 }
 
 /**

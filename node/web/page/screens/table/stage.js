@@ -17,6 +17,7 @@ import { drawHistory } from "./history.js";
 import { drawPlayers } from "./players.js";
 import {
   isLanding,
+  isMoving,
   land,
   moveChips,
   msUntilLanded,
@@ -50,6 +51,15 @@ const { stage } = state;
  * @param {Game} game
  */
 export const hidesResult = (game) => isLanding() && !game.hasBetSinceRoll;
+
+/**
+ * Return true while the screen must not show yet that the game has ended. A match waits until its
+ * last dice and chips have left the felt, where they would cover "And the winner is…".
+ *
+ * @param {Game} game
+ */
+export const hidesEnding = ({ view }) =>
+  view.match?.is_over ? isMoving() : view.ended && isLanding();
 
 /**
  * Let the dice tumble at once, while the table decides on the viewer's throw.
@@ -94,14 +104,19 @@ export function drawStage(game) {
     turn: turnOf(game),
     seconds: countdownOf(game)?.seconds,
   };
-  const isNewRoll = before?.landed !== stage.shown.landed;
+  stage.hasUncalledRoll ||= before?.landed !== stage.shown.landed;
   $("table").classList.toggle("my-turn", Boolean(stage.shown.turn));
-  drawStatus(game, status, isNewRoll);
   drawDice(game);
   animateRoll(game, before ?? stage.shown);
   stage.hasUnshownPayouts =
     before !== null && (stage.hasUnshownPayouts || game.view.rolls > before.rolls);
   if (!hidesResult(game)) drawOutcome(game);
+  // Screen readers and the tab's title would tell even an invisible result.
+  if (isLanding()) $("dice").setAttribute("aria-label", t("table.diceOut"));
+  else {
+    drawStatus(game, status, stage.hasUncalledRoll);
+    stage.hasUncalledRoll = false;
+  }
   // A big screen that only watches is silent: it often runs beside a player's tab.
   if (before && hasControls) playCues(game, status, before);
 }

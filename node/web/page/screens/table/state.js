@@ -25,7 +25,6 @@ export const state = {
     pageHost: "", // The player whose computer served this page.
     /** @type {?string} The previous host, while the page uses another member's guest server. */
     failedHost: null,
-    isInOtherTab: false,
   },
 
   input: {
@@ -84,6 +83,7 @@ export const state = {
     /** The viewer's last throw. `height` is that of its block, and 0 if the table has refused it. */
     myThrow: { chain: "", rolls: 0, aim: 0, height: 0 },
     hand: 0, // The length of the hand, as shown.
+    hasUncalledRoll: false,
     hasUnshownPayouts: false,
     fullDial: { deadline: 0, seconds: 0 },
   },

@@ -1,24 +1,26 @@
 /** @file The table screen: draws its parts from the game model. */
 
+import { blockedReason } from "../../game/bets.js";
 import { betting, isKnownStake, isSinceRebuy } from "../../game/betting.js";
 import { cancelVerifiedRedraw } from "../../game/checks.js";
 import { onFeedback } from "../../game/feedback.js";
 import { withPendingBets } from "../../game/model.js";
 import { sending } from "../../game/operations.js";
-import { game, redraw } from "../../lib/store.js";
+import { app, game, redraw } from "../../lib/store.js";
 import { isBigScreen } from "../../lib/viewer.js";
 import { msUntil } from "../../net/clock.js";
 import { cue } from "../../ui/cues.js";
 import { openSheet, refreshSheet, toast } from "../../ui/dialog.js";
-import { $ } from "../../ui/dom.js";
+import { $, patch } from "../../ui/dom.js";
 import { moreBetsSheet } from "./bet_sheets.js";
 import { drawBigScreen } from "./big_screen.js";
 import { drawCards } from "./cards.js";
 import { drawFelt, roomyScreen } from "./felt.js";
 import { drawSideBoard } from "./match_board.js";
 import { drawRail } from "./rail.js";
-import { drawStage, hidesResult } from "./stage.js";
+import { drawStage, hidesEnding, hidesResult } from "./stage.js";
 import { state } from "./state.js";
+import * as topBar from "./top_bar.js";
 import "./input.js";
 
 const SECOND_MS = 1000;
@@ -51,14 +53,28 @@ export function drawTable() {
   const { match } = game.view;
   $("table").classList.toggle("cards", Boolean(match) && !isBigScreen);
   drawStage(game);
-  if (!hidesResult(game) && !match) drawFelt(() => openSheet(moreBetsSheet));
-  if (!hidesResult(game) && match && !isBigScreen) {
+  const isHeld = hidesResult(game) || hidesEnding(game);
+  markHeldBets(isHeld && !blockedReason(game));
+  if (!isHeld && !isBigScreen) patch($("bar"), topBar.render({ app, game }));
+  if (!isHeld && !match) drawFelt(() => openSheet(moreBetsSheet));
+  if (!isHeld && match && !isBigScreen) {
     drawCards(match);
     drawSideBoard(roomyScreen.matches && match);
   }
   if (!isBigScreen) drawRail();
-  else if (!hidesResult(game)) drawBigScreen();
+  else if (!isHeld) drawBigScreen();
   if ($("table").classList.contains("may-throw")) requestAnimationFrame(markScrolling);
+}
+
+/**
+ * Tell assistive technology whether the areas that look closed take a tap, as they do while the
+ * dice land. They keep their look, because the style sheet ignores the attribute's value.
+ *
+ * @param {boolean} areOpen
+ */
+function markHeldBets(areOpen) {
+  for (const area of $("table").querySelectorAll(`[data-bet][aria-disabled="${areOpen}"]`))
+    area.setAttribute("aria-disabled", String(!areOpen));
 }
 
 /** A swipe that has to scroll the felt into view must not throw the dice. This forces a layout. */
