@@ -41,6 +41,19 @@ const sourceNames = () =>
     .map((name) => name.replaceAll("\\", "/"))
     .filter((name) => /(^|\/)\w[^/]*\.(m?js|css|html|svg)$/.test(name));
 
+/**
+ * Turns each 16px of a style sheet into 1rem. Text then follows the font size of the browser, and
+ * so do the boxes and the breakpoints that make room for it.
+ */
+const pixelsAsRem = {
+  name: "pixels as rem",
+  setup: ({ onLoad }) =>
+    onLoad({ filter: /\.css$/ }, ({ path }) => ({
+      contents: readText(path).replace(/(\d*\.?\d+)px\b/g, (_, px) => `${px / 16}rem`),
+      loader: "css",
+    })),
+};
+
 /** Resolve to the `text` of one file, and the paths of its `inputs` relative to `SOURCE`. */
 async function bundle(entryPoint, options) {
   const { outputFiles, metafile } = await build({
@@ -51,6 +64,7 @@ async function bundle(entryPoint, options) {
     target: BROWSERS,
     write: false,
     metafile: true,
+    plugins: [pixelsAsRem],
     ...options,
   });
   return { text: outputFiles[0].text, inputs: Object.keys(metafile.inputs) };

@@ -15,6 +15,7 @@ import { continueJoining } from "./screens/lobby/joining.js";
 import * as lobby from "./screens/lobby/lobby.js";
 import { greeting, guestScreen } from "./screens/lobby/parts.js";
 import { state as lobbyState } from "./screens/lobby/state.js";
+import { announceResult } from "./screens/results/announcement.js";
 import * as results from "./screens/results/results.js";
 import { arrangeBigScreen } from "./screens/table/big_screen.js";
 import { connect } from "./screens/table/connection.js";
@@ -47,6 +48,7 @@ function draw() {
     patch($("overlay"), !ended && renderOverlay());
   }
   refreshSheet();
+  if (game?.view.ended) announceResult();
   keepAwake(!ended && app.stage !== "home" && !game?.view.ended);
 }
 

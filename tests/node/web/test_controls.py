@@ -194,7 +194,7 @@ def test_only_the_new_link_leads_to_the_table_after_a_reset(
     old = anna.open_lobby()["lobby"]["link"]
     anna.start_game()
     page = visit(anna.link)
-    press(page, "Friday: Invite")
+    press(page, "Friday Invite")
     expect(page.locator("#invite")).to_have_text(old)
     assert_accessible(page)
     press(page, "Reset link")

@@ -146,7 +146,7 @@ def test_hand_can_be_played_with_keyboard_only(show: Open) -> None:
     for _ in range(2):
         roll_once(page, press)
     # The live region announces both the roll and the player's result.
-    live_region = page.get_by_role("status").filter(has=page.locator("#headline"))
+    live_region = page.locator("body > [aria-live]")
     expect(live_region).to_contain_text("Seven out!")
     expect(live_region).to_contain_text("You lost")
 

@@ -8,7 +8,7 @@ from threading import Event, Thread
 from urllib.parse import urlsplit
 
 import pytest
-from playwright.sync_api import BrowserContext, Page, expect
+from playwright.sync_api import BrowserContext, Page, Route, expect
 
 from node.web.static_files import (
     assemble_page,
@@ -66,6 +66,27 @@ def test_first_visit_requests_the_listed_files_and_one_socket(
     paths = sorted(urlsplit(url).path for url in urls)
     assert paths == sorted((*first_visit_paths(language), "/api/v1/live"))
     assert len(paths) < REQUESTS_MAX  # A table of several computers adds the failover frame.
+
+
+SHIFTS_JS = """async () => {
+  await new Promise((resolve) => requestAnimationFrame(() => setTimeout(resolve)));
+  const observer = new PerformanceObserver(() => {});
+  observer.observe({ type: "layout-shift", buffered: true });
+  return observer.takeRecords().map((shift) => shift.value);
+}"""
+
+
+@pytest.mark.process
+def test_join_page_does_not_jump_while_it_loads(context: BrowserContext, party: Party) -> None:
+    page = context.new_page()
+    held: list[Route] = []
+    page.route("**/main.*", lambda route: held.append(route))  # noqa: PLW0108
+    page.goto(party.guest_url)
+    while not held or not page.evaluate("performance.getEntriesByType('paint').length"):
+        page.wait_for_timeout(20)
+    held[0].continue_()
+    page.locator("#name").wait_for()
+    assert page.evaluate(SHIFTS_JS) == []
 
 
 @pytest.mark.parametrize("language", ["en", *TRANSLATIONS])

@@ -173,6 +173,13 @@ function matchStep(game, shouldPick) {
   return shooter ? ["rollsNext", { name }] : ["waiting"];
 }
 
+/** @type {NextStep[2][]} */
+export const THROW_STEPS = ["roll", "rollAnyway"];
+
+/** Return true if one of the two buttons throws the dice. @param {NextStep} next */
+export const offersThrow = ([step, , secondary]) =>
+  THROW_STEPS.includes(step) || THROW_STEPS.includes(secondary);
+
 // A tap that was meant for one of these steps is also right for the others.
 /** @type {NextStep[2][]} */
 const ROLL_STEPS = ["roll", "rollAnyway", "rollSoon", "mayRollSoon", "rollsNextMine"];

@@ -216,6 +216,10 @@ export function countdownOf(game) {
   return { kind: isBetting ? "betting" : "autoRoll", seconds, deadline };
 }
 
+/** Return the key of a countdown below table.countdown. @param {Game} game @param {Countdown} countdown */
+export const countdownKey = ({ view }, { kind }) =>
+  kind === "betting" && view.match?.is_quick ? "quick" : kind;
+
 /**
  * Return the caption that shows the shooter which players are still betting, or else the wait.
  *

@@ -1,6 +1,7 @@
 /** @file Modal sheets, confirmations and brief messages. */
 
 import { t } from "../texts/catalog.js";
+import { announcer } from "./announcer.js";
 import { primaryButton } from "./controls.js";
 import { $, h, patch } from "./dom.js";
 
@@ -55,6 +56,7 @@ function drawSheet() {
     renderNotices(),
     h("div.body", body),
     h("p.toast", { role: "status" }),
+    announcer(),
   );
 }
 
@@ -81,7 +83,7 @@ export function confirm({ title, text, option, action, cancel = t("controls.canc
     ];
     const header = h("header", h("h2", { id: "confirm-title" }, title));
     const body = h("div.body", text && h("p", text), option, h("div.pair", buttons));
-    drawConfirm = () => patch(dialog, header, renderNotices(true), body);
+    drawConfirm = () => patch(dialog, header, renderNotices(true), body, announcer());
     drawConfirm();
     dialog.showModal();
   });

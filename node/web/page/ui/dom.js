@@ -10,6 +10,10 @@ import { ENGLISH, isolate, splitByLanguage } from "../texts/catalog.js";
  */
 export const $ = (id) => /** @type {ElementWithId<Id>} */ (document.getElementById(id));
 
+/** Return the factor by which the font size of the browser enlarges all lengths (build.mjs). */
+export const fontScale = () =>
+  Number.parseFloat(getComputedStyle(document.documentElement).fontSize) / 16;
+
 /** Virtual DOM element. A string or number among its children is a text node. */
 export class VNode {
   /** @param {string} tag @param {Properties} properties @param {Drawn[]} children */

@@ -105,7 +105,6 @@ function banner(name, charts, title, me, ownText) {
   ];
   return h(
     "div.summary",
-    { role: "status" },
     h("div", h("p.rules", facts.filter(Boolean).join(" · ")), title),
     me && h("p.mine", h("span", ownText), netChips(me.net)),
   );

@@ -7,14 +7,14 @@
 
 import { failedCheckText } from "../../game/failure.js";
 import { netsOf } from "../../game/rolls.js";
-import { clockText, countdownOf } from "../../game/stickman.js";
+import { clockText, countdownKey, countdownOf } from "../../game/stickman.js";
 import { signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { isTableScreen } from "../../lib/viewer.js";
 import { screenControls } from "../../panels/players.js";
 import { joinCode } from "../../panels/qr_code.js";
 import { t } from "../../texts/catalog.js";
-import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
+import { $, fontScale, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { avatar, colorOf } from "../../ui/player.js";
 import { drawMatchBoard } from "./match_board.js";
 import { dial, LAST_SECONDS } from "./stage.js";
@@ -49,7 +49,7 @@ export function arrangeBigScreen() {
   $("screen").classList.toggle("no-controls", !isTableScreen);
   for (const id of ["bar", "recent", "seats", "side", "rail"]) $(id).hidden = true;
   document.querySelector("meta[name=viewport]")?.setAttribute("content", `width=${WIDTH_PX}`);
-  const zoom = () => Math.min(innerWidth / WIDTH_PX, innerHeight / HEIGHT_PX);
+  const zoom = () => Math.min(innerWidth / WIDTH_PX, innerHeight / HEIGHT_PX) / fontScale();
   const fit = () => $("table").style.setProperty("zoom", String(zoom()));
   addEventListener("resize", fit);
   fit();
@@ -87,9 +87,8 @@ function drawCountdown(countdown) {
   const element = $("countdown");
   element.hidden = !countdown;
   if (!countdown) return;
-  const { kind, seconds } = countdown;
-  const isQuick = kind === "betting" && game.view.match?.is_quick;
-  const key = isQuick ? "quick" : kind;
+  const { seconds } = countdown;
+  const key = countdownKey(game, countdown);
   element.className = seconds <= LAST_SECONDS ? "last-seconds" : "";
   element.setAttribute("aria-label", t(`table.countdown.${key}.label`, { count: seconds }));
   patch(element, dial(countdown), h("b", seconds), h("span", t(`table.countdown.${key}.caption`)));

@@ -3,6 +3,7 @@
 import { cardRemedy, cardStake, profit } from "../../game/amounts.js";
 import { betTitle, blockedReason, plainBet } from "../../game/bets.js";
 import { betting, placeBet, takeDown } from "../../game/betting.js";
+import { handDetail, handName } from "../../game/hands.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
 import { aboutPlayer, ordinal, shortName, signed } from "../../lib/format.js";
 import { game, redraw } from "../../lib/store.js";
@@ -14,7 +15,6 @@ import { closeSheet, openSheet, toast } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
 import { chipRow } from "./chips.js";
 import { roomyScreen } from "./felt.js";
-import { handDetail, handName } from "./match_board.js";
 import { closingText, raceRows, soleLeader } from "./race.js";
 import { state } from "./state.js";
 

@@ -83,8 +83,9 @@ export function stakesOn(name, oddsName = "") {
  *
  * @param {Stake[]} stakes
  * @param {number} room How many chips fit. Further chips fold into three dots.
+ * @param {Properties} [properties]
  */
-export function chipRow(stakes, room) {
+export function chipRow(stakes, room, properties = {}) {
   /** @param {Stake} stake */
   const rank = ({ player }) => (player.index === state.highlightedIndex ? 0 : player.me ? 1 : 2);
   const sorted = [...stakes].sort((a, b) => rank(a) - rank(b));
@@ -99,6 +100,7 @@ export function chipRow(stakes, room) {
   const shown = isCrowded ? sorted.slice(0, Math.max(1, room - 1)) : sorted;
   return h(
     "span.chips hbox",
+    properties,
     shown.map((stake) => (stake.player.me ? largeChip(stake) : tag(stake))),
     isCrowded && (room > 1 ? DOTS : h("b.folded corner", "···")),
   );

@@ -12,6 +12,8 @@ import { die } from "../../ui/icons.js";
 import { bettors, chipRow, describeStakes, stakesOn } from "./chips.js";
 import { outlookStrip } from "./outlook.js";
 
+/** @import { Stake } from "./chips.js" */
+
 const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
 const BETS_WITH_PAYS_LABEL = [...MAIN_BETS, "odds", "lay"];
 const BARRED_BETS = ["dont", "dontcome"];
@@ -26,10 +28,13 @@ const BIG_SCREEN_OTHER_BETS = 3;
 /** How many bets it shows at a game without a puck. Those with the most chips have priority. */
 const BIG_SCREEN_GROUP_BETS = 16;
 
-export const wideScreen = matchMedia("(min-width: 1160px)");
+/** Its pixels follow the font size, like those of the style sheet. @param {string} query */
+const screenOf = (query) => matchMedia(query.replace(/(\d+)px/g, (_, px) => `${px / 16}rem`));
+
+export const wideScreen = screenOf("(min-width: 1160px)");
 /** A player's window that has room for the race of a match. As in cards.css. */
-export const roomyScreen = matchMedia("(min-width: 700px) and (min-height: 550px)");
-export const smallScreen = matchMedia("(max-width: 359px), (max-height: 739px)");
+export const roomyScreen = screenOf("(min-width: 700px) and (min-height: 550px)");
+export const smallScreen = screenOf("(max-width: 359px), (max-height: 739px)");
 
 /**
  * How many chips fit on a betting area: [small phone, phone, computer, big screen].
@@ -56,18 +61,27 @@ function roomOn(kind) {
 }
 
 /**
- * Return a button with a label for screen readers, or a plain box on the big screen.
+ * Return a button, or a plain box on the big screen. Its name is its content, so that a player can
+ * say what they see.
  *
  * @param {string} className
  * @param {Properties} attributes
- * @param {Child[]} labelParts
  * @param {...Child} children
  */
-function control(className, attributes, labelParts, ...children) {
+function control(className, attributes, ...children) {
   if (isBigScreen) return h("div", { class: className, id: attributes.id }, children);
-  const label = labelParts.filter(Boolean).join(", ");
-  return h("button", { class: className, "aria-label": label, ...attributes }, children);
+  return h("button", { class: className, ...attributes }, children);
 }
+
+/** Return the properties of a part that a screen reader calls otherwise. @param {Child[]} phrases */
+function spokenAs(...phrases) {
+  const label = phrases.filter(Boolean).join(", ");
+  return label ? { role: "img", "aria-label": label } : {};
+}
+
+/** Return the chips on a button. @param {Stake[]} stakes @param {string} kind @param {string} [reason] Why it is closed. */
+const spokenChips = (stakes, kind, reason) =>
+  chipRow(stakes, roomOn(kind), spokenAs(...describeStakes(stakes), reason));
 
 /** @param {number} won */
 const winBadge = (won) =>
@@ -102,20 +116,20 @@ function betButton(name, label, extra) {
       "data-bet": name,
       "aria-disabled": reason ? "true" : null,
     },
-    [
-      title,
-      meaning,
-      payout && t("table.pays", { payout }),
-      BARRED_BETS.includes(name) && t("english.felt.bar", game),
-      ...describeStakes(stakes),
-      reason,
-      won && signed(won),
-    ],
-    h("span.name", label ?? title, meaning && h("small.meaning", meaning)),
+    h(
+      "span.name",
+      label ? spokenAs(title, meaning) : {},
+      label ?? title,
+      meaning && h("small.meaning", meaning),
+    ),
     extra,
     payout &&
-      h(won && kind === "place" ? "span.pay covered" : "span.pay", payoutLabel(area, payout)),
-    chipRow(stakes, roomOn(kind)),
+      h(
+        won && kind === "place" ? "span.pay covered" : "span.pay",
+        BETS_WITH_PAYS_LABEL.includes(name) ? {} : spokenAs(t("table.pays", { payout })),
+        payoutLabel(area, payout),
+      ),
+    spokenChips(stakes, kind, reason),
     winBadge(won),
   );
 }
@@ -161,11 +175,10 @@ function numberBox(n) {
     {
       id: `lane-${n}`,
       "data-lane": hasMyChips && n,
-      role: !hasMyChips && "img",
-      "aria-label": label.filter(Boolean).join(", "),
+      ...(hasMyChips ? {} : spokenAs(...label)),
     },
     stakes.length
-      ? chipRow(stakes, isWide ? 1 : roomOn("lane"))
+      ? chipRow(stakes, isWide ? 1 : roomOn("lane"), hasMyChips ? spokenAs(...label) : {})
       : h("small", t("english.bets.come")),
   );
   const isPoint = n === game.point;
@@ -253,13 +266,12 @@ function moreBetsButton(onclick) {
   return control(
     blockedReason(game) ? "bet more idle" : "bet more",
     { id: "more", onclick },
-    [t("table.moreBets"), ...describeStakes(stakes), won && signed(won)],
     h("span.name", t("table.moreBets")),
     h(
       "span.pay",
       t(wideScreen.matches ? "english.felt.moreBetsWide" : "english.felt.moreBetsNarrow"),
     ),
-    chipRow(stakes, roomOn("more")),
+    spokenChips(stakes, "more"),
     winBadge(won),
   );
 }

@@ -1,5 +1,6 @@
 /** @file A match on a large screen: the rules, the announcements, the race and the finale. */
 
+import { handDetail, handName } from "../../game/hands.js";
 import { isHeldUp } from "../../game/model.js";
 import { aboutPlayer, formatList } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
@@ -8,7 +9,7 @@ import { msUntil } from "../../net/clock.js";
 import { howToPlay } from "../../panels/help.js";
 import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
-import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
+import { $, fontScale, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { avatar } from "../../ui/player.js";
 import {
   closingText,
@@ -45,7 +46,7 @@ export function drawSideBoard(match) {
 
 new ResizeObserver(([{ contentRect: size }]) => {
   const zoom = Math.min(size.width / BOARD_WIDTH_PX, size.height / BOARD_HEIGHT_PX);
-  $("side").style.setProperty("--zoom", String(zoom || 1));
+  $("side").style.setProperty("--zoom", String(zoom / fontScale() || 1));
 }).observe($("side"));
 
 /** @param {HTMLElement} parent @param {Match} match @param {Child} [prompt] */
@@ -57,7 +58,7 @@ function drawBoard(parent, match, prompt) {
   if (!game.view.rolls && !rows[0]?.place)
     return patch(parent, h("div.board vbox", introduction(rows), more, prompt));
   const heading = h("header", leadHeading(rows), h("p", h("i.stripes"), t("race.nextRoll")));
-  const status = h("div", { role: "status" }, banner(match, rows));
+  const status = h("div", banner(match, rows));
   patch(parent, h("div.board vbox", status, heading, race(rows), more, prompt));
   layOutRace(rows, match.stake);
 }
@@ -93,14 +94,6 @@ function announceChanges({ hand, hands }, rows) {
   else if (isNewLeader) cue("newLeader");
   else if (finale.length) cue("finale");
 }
-
-/** @param {Match} match */
-export const handName = (match) =>
-  t(match.hand === match.hands ? "race.lastHand" : "race.hand", match);
-
-/** Return what is new in a hand. @param {Match} match */
-export const handDetail = (match) =>
-  t(match.hand === match.hands ? "race.lastHandRule" : "race.newHand", match);
 
 /** @param {Match} match */
 function progress(match) {

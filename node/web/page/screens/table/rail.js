@@ -10,7 +10,13 @@ import {
   selectTool,
   TOOLS,
 } from "../../game/betting.js";
-import { nextStep, stepTexts, updateTapGuard } from "../../game/next_step.js";
+import {
+  nextStep,
+  offersThrow,
+  stepTexts,
+  THROW_STEPS,
+  updateTapGuard,
+} from "../../game/next_step.js";
 import { op, submit } from "../../game/operations.js";
 import { countdownOf } from "../../game/stickman.js";
 import { chips } from "../../lib/format.js";
@@ -23,15 +29,14 @@ import { $, h, patch } from "../../ui/dom.js";
 import { openMyBets } from "./bet_sheets.js";
 import { openTakeBack, removableBets } from "./cards.js";
 import { chipTray } from "./chips.js";
+import { restoreFocus } from "./focus.js";
 import { dial, hidesEnding, hidesResult, showThrow } from "./stage.js";
 import { state } from "./state.js";
 
-/** @import { NextStep, Step } from "../../game/next_step.js" */
+/** @import { Step } from "../../game/next_step.js" */
 
 const { rail } = state;
 
-/** @type {NextStep[2][]} */
-const THROW_STEPS = ["roll", "rollAnyway"];
 const touchScreen = matchMedia("(pointer: coarse)");
 
 /**
@@ -134,12 +139,11 @@ export function drawRail() {
   clearTimeout(rail.tapGuardTimer);
   if (ariaDisabled) rail.tapGuardTimer = setTimeout(drawRail, guardMs + 1);
   const [label, caption] = stepTexts(step, values);
-  const mayThrow = THROW_STEPS.includes(step) || THROW_STEPS.includes(secondaryStep);
-  $("table").classList.toggle("may-throw", mayThrow);
+  $("table").classList.toggle("may-throw", offersThrow([step, values, secondaryStep]));
   const isBlocked = Boolean(blockedReason(game));
   /** @param {string} id @param {Step} key @param {string} style @param {...Child} content */
   const stepButton = (id, key, style, ...content) => {
-    if (isMatch && !(key in ACTIONS)) return h(`p.${id} ${style}`, { id }, content);
+    if (isMatch && !(key in ACTIONS)) return h(`p.${id} ${style}`, { id, tabindex: -1 }, content);
     const onclick = () => onStepButton(key);
     return h(`button.${id} ${style}`, { id, "aria-disabled": ariaDisabled, onclick }, content);
   };
@@ -147,7 +151,7 @@ export function drawRail() {
     rail.myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
   const isBroke = step === "rebuy" && !rail.myChips.available;
   const countdown = !isBlocked && !betting.tool && countdownOf(game);
-  // Screen readers get the countdown from the status area.
+  // Screen readers get the countdown as an announcement.
   const ring =
     countdown &&
     h("i.ring", { "aria-hidden": "true", "data-seconds": countdown.seconds }, dial(countdown));
@@ -165,4 +169,5 @@ export function drawRail() {
       stepButton("primary", step, style, h("strong", label), caption && h("span", hint), ring),
     ),
   );
+  restoreFocus();
 }

@@ -104,7 +104,6 @@ export function drawStage(game) {
     turn: turnOf(game),
     seconds: countdownOf(game)?.seconds,
   };
-  stage.hasUncalledRoll ||= before?.landed !== stage.shown.landed;
   $("table").classList.toggle("my-turn", Boolean(stage.shown.turn));
   drawDice(game);
   animateRoll(game, before ?? stage.shown);
@@ -113,10 +112,7 @@ export function drawStage(game) {
   if (!hidesResult(game)) drawOutcome(game);
   // Screen readers and the tab's title would tell even an invisible result.
   if (isLanding()) $("dice").setAttribute("aria-label", t("table.diceOut"));
-  else {
-    drawStatus(game, status, stage.hasUncalledRoll);
-    stage.hasUncalledRoll = false;
-  }
+  else drawStatus(game, status);
   // A big screen that only watches is silent: it often runs beside a player's tab.
   if (before && hasControls) playCues(game, status, before);
 }
@@ -160,14 +156,12 @@ function playCues(game, { net }, before) {
     cue("tick");
 }
 
-/** @param {Game} game @param {Status} status @param {boolean} isNewRoll */
-function drawStatus(game, { headline, result, hint, net, isCall }, isNewRoll) {
+/** @param {Game} game @param {Status} status */
+function drawStatus(game, { headline, result, hint, net, isCall }) {
   $("versions").hidden = !game.view.version_text;
   patch($("versions"), nodeText(game.view.version_text));
   $("status").className = isCall ? "call" : "";
   $("stage").classList.toggle("has-call", isCall && hint !== "" && hint === matchCall(game));
-  // Screen readers must announce a new roll even if the text is unchanged.
-  if (isNewRoll) for (const id of ["headline", "hint"]) patch($(id));
   if (!hasControls) document.title = headline;
   if (game.call?.name) keepUntranslated(shortName(String(game.call.name)));
   patch($("headline"), headline);

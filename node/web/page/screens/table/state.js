@@ -19,6 +19,8 @@ export const state = {
   highlightedIndex: -1,
   /** @type {Timer} Redraws once a second while one of the table's timers is running. */
   countdownTimer: undefined,
+  /** @type {?{element: HTMLElement, card: number}} What last had the focus. `card` may be -1. */
+  focus: null,
 
   connection: {
     shouldSit: !isOwner, // The viewer takes a seat as soon as that is possible.
@@ -83,7 +85,6 @@ export const state = {
     /** The viewer's last throw. `height` is that of its block, and 0 if the table has refused it. */
     myThrow: { chain: "", rolls: 0, aim: 0, height: 0 },
     hand: 0, // The length of the hand, as shown.
-    hasUncalledRoll: false,
     hasUnshownPayouts: false,
     fullDial: { deadline: 0, seconds: 0 },
   },

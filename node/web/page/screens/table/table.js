@@ -1,14 +1,18 @@
 /** @file The table screen: draws its parts from the game model. */
 
+import { announceNews, tableTopics } from "../../game/announcements.js";
 import { blockedReason } from "../../game/bets.js";
 import { betting, isKnownStake, isSinceRebuy } from "../../game/betting.js";
 import { cancelVerifiedRedraw } from "../../game/checks.js";
 import { onFeedback } from "../../game/feedback.js";
 import { withPendingBets } from "../../game/model.js";
+import { nextStep } from "../../game/next_step.js";
 import { sending } from "../../game/operations.js";
 import { app, game, redraw } from "../../lib/store.js";
 import { isBigScreen } from "../../lib/viewer.js";
 import { msUntil } from "../../net/clock.js";
+import { t } from "../../texts/catalog.js";
+import { announce } from "../../ui/announcer.js";
 import { cue } from "../../ui/cues.js";
 import { openSheet, refreshSheet, toast } from "../../ui/dialog.js";
 import { $, patch } from "../../ui/dom.js";
@@ -18,6 +22,7 @@ import { drawCards } from "./cards.js";
 import { drawFelt, roomyScreen } from "./felt.js";
 import { drawSideBoard } from "./match_board.js";
 import { drawRail } from "./rail.js";
+import { isLanding } from "./roll.js";
 import { drawStage, hidesEnding, hidesResult } from "./stage.js";
 import { state } from "./state.js";
 import * as topBar from "./top_bar.js";
@@ -25,7 +30,7 @@ import "./input.js";
 
 const SECOND_MS = 1000;
 
-onFeedback({ say: toast, stakeChanged: () => cue("bet"), resultsChecked: refreshSheet });
+onFeedback({ say: toast, announce, stakeChanged: () => cue("bet"), resultsChecked: refreshSheet });
 
 /** Add the state that only the page has to the game model. Precedes the drawing of any screen. */
 export function updateModel() {
@@ -52,6 +57,8 @@ export function drawTable() {
   document.body.dataset.tool = betting.tool ?? "";
   const { match } = game.view;
   $("table").classList.toggle("cards", Boolean(match) && !isBigScreen);
+  if (isBigScreen) label($("felt"), match ? "race.label" : "document.felt");
+  else label($("side"), match ? "race.label" : "document.side");
   drawStage(game);
   const isHeld = hidesResult(game) || hidesEnding(game);
   markHeldBets(isHeld && !blockedReason(game));
@@ -63,6 +70,7 @@ export function drawTable() {
   }
   if (!isBigScreen) drawRail();
   else if (!isHeld) drawBigScreen();
+  if (!isLanding()) announceNews(game, tableTopics(game, nextStep(game, betting)));
   if ($("table").classList.contains("may-throw")) requestAnimationFrame(markScrolling);
 }
 
@@ -75,6 +83,13 @@ export function drawTable() {
 function markHeldBets(areOpen) {
   for (const area of $("table").querySelectorAll(`[data-bet][aria-disabled="${areOpen}"]`))
     area.setAttribute("aria-disabled", String(!areOpen));
+}
+
+/** Name a region by what it shows at this table. @param {HTMLElement} region @param {string} key */
+function label(region, key) {
+  if (region.dataset.label === key) return;
+  region.dataset.label = key; // For a change of the language.
+  region.setAttribute("aria-label", t(key));
 }
 
 /** A swipe that has to scroll the felt into view must not throw the dice. This forces a layout. */

@@ -3,7 +3,8 @@
 import { betTitle } from "../../game/bets.js";
 import { betting } from "../../game/betting.js";
 import { checks } from "../../game/checks.js";
-import { clockText, dealersText } from "../../game/stickman.js";
+import { handName } from "../../game/hands.js";
+import { dealersText } from "../../game/stickman.js";
 import { addOn } from "../../lib/add_on.js";
 import { formatNames, memberName, ownerName } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
@@ -21,7 +22,6 @@ import { clockLine } from "./big_screen.js";
 import { failoverNotice } from "./connection.js";
 import { wideScreen } from "./felt.js";
 import { fairnessSection } from "./history.js";
-import { handName } from "./match_board.js";
 import { state } from "./state.js";
 
 /**
@@ -58,10 +58,9 @@ export function render({ app, game }) {
 
 function inviteButton() {
   const invite = game.view.locked ? t("bar.locked") : t("bar.invite");
-  const label = `${`${game.view.table} ${clockText(game)}`.trim()}: ${invite}`;
   return h(
     "button.table hbox",
-    { onclick: openInvite, "aria-label": label },
+    { onclick: openInvite },
     h("strong.title", game.view.table, clockLine(game)),
     h("span", invite),
   );

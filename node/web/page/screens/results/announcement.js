@@ -1,0 +1,22 @@
+/** @file Tells a screen reader how the game has ended. */
+
+import { announceNews } from "../../game/announcements.js";
+import { game } from "../../lib/store.js";
+
+/** Announce the drawn result once it is revealed, and put a focus that was at the table on it. */
+export async function announceResult() {
+  const summary = document.querySelector("#results .summary");
+  if (!summary) return;
+  await Promise.allSettled(summary.getAnimations().map(({ finished }) => finished));
+  const heading = summary.querySelector("h1");
+  if (!heading?.isConnected) return;
+  const isFirstTime = !heading.hasAttribute("tabindex");
+  heading.tabIndex = -1;
+  if (isFirstTime && document.activeElement === document.body)
+    heading.focus({ preventScroll: true });
+  const parts = [heading, ...summary.querySelectorAll(".mine > *")];
+  const [title, ...own] = parts.map(({ textContent }) => textContent ?? "");
+  // A screen reader speaks the heading as it gets the focus.
+  const lines = isFirstTime && document.activeElement === heading ? own : [title, ...own];
+  announceNews(game, { ending: { occasion: [title, own], lines } });
+}

@@ -1,0 +1,209 @@
+"""Browser tests of a game without sight: announcements, focus, names, and large text."""
+
+import re
+from pathlib import Path
+
+import pytest
+from msgspec.structs import replace
+from playwright.sync_api import Page, ViewportSize, expect
+
+from node.game.registry import CRAPS, encode_choice
+from node.game.rules import GameRules
+from node.game.sicbo.params import SicboParams
+from node.game.sicbo.rules import make_rules
+from node.web.state.feed import game_page_state
+from tests.node import view_fixtures
+from tests.node.web.conftest import UNTIMED, Visit, single_node_table, start_guest_server
+from tests.node.web.layout import PHONE, SIZES, WIDE
+from tests.node.web.phones import TAPS_MAX, sit_down
+from tests.node.web.readers import Reader
+from tests.node.web.staged_matches import FINALE, LAST_HAND, OPENING, RULES, TARGET, match
+from tests.node.web.staged_tables import FULL_TABLE, Open, player, send, send_event, show
+from tests.node.web.test_roll import PAUSE_JS, finish_landing
+
+__all__ = ["show"]
+
+pytestmark = [pytest.mark.extended, pytest.mark.slow]
+
+FIRST_ROLL = match({"pass": 40}, 6, "24", {})
+MY_THROW = replace(
+    FIRST_ROLL,
+    shooter=0,
+    roll_allowed_ms=1,
+    players=tuple(replace(each, ready=True) for each in FIRST_ROLL.players),
+)
+LATER_MS = FULL_TABLE.clock_ms + 900_000
+
+
+def test_each_piece_of_news_is_announced_once(show: Open) -> None:
+    reader = Reader(page := show(FIRST_ROLL, RULES))
+
+    def news(*changes: dict[str, object]) -> list[str]:
+        for change in changes:
+            state = game_page_state(RULES, replace(view, **change))
+            send_event(page, "table", replace(state, host="Anna", rank=rank))
+            page.locator(f"#die-{view.rolls}-0").wait_for()
+        return [re.sub(r"\d+ seconds", "N seconds", line) for line in reader.listen()]
+
+    view, rank = FIRST_ROLL, 0
+    assert news({}, {"betting": False}) == []
+    view = replace(TARGET, roll_allowed_ms=LATER_MS)
+    assert news({}, {"roll_allowed_ms": LATER_MS - 5_000}) == [
+        "8: the target is still 6", "You lost 40.", "Your turn to bet.", "N seconds to bet",
+    ]  # fmt: skip
+    page.locator("#open-players").click()  # A dialog silences the page's own region.
+    rank = 1
+    view = replace(
+        match({}, 0, "24 53 61", {"dont": 40}),
+        match=replace(LAST_HAND, is_quick=False, ending_totals=()),
+        players=(player("Anna", 10, {"pass": 40}), player("Ben", 0, {})),
+        shooter=0,
+    )
+    assert news({}, {"roll_allowed_ms": 1}, {"roll_allowed_ms": 2}) == [
+        "7 came first", "You won 40.", "You’re 1st of 2, with +10.", "Last hand",
+        "The match ends when the first target is decided.", "You have the dice.",
+        "Your turn to roll.",
+    ]  # fmt: skip
+    recent = match({}, 6, "24 53 61 33", {}).recent_rolls
+    view = replace(FINALE, rolls=4, recent_rolls=recent, roll_allowed_ms=LATER_MS)
+    assert news({}, {}) == [
+        "The target is 6", "Ben has the dice.", "Finale: the next 6 or 7 ends the match.",
+        "On 6, you’re 1st.", "On 7, you’re 2nd.", "Next roll in N seconds",
+    ]  # fmt: skip
+    view = replace(
+        match({}, 0, "24 53 61 33 61", {"pass": -40}),
+        match=replace(LAST_HAND, is_over=True, ending_totals=()),
+    )
+    rank = 2
+    assert news({}) == ["7 came first", "You lost 40."]
+
+
+def test_result_is_announced_only_when_the_dice_have_landed(show: Open) -> None:
+    reader = Reader(page := show(FIRST_ROLL, RULES))
+    page.emulate_media(reduced_motion="no-preference")
+    page.evaluate(PAUSE_JS)
+    for view in (replace(FIRST_ROLL, betting=False), OPENING, OPENING):
+        send(page, view, RULES)
+    assert reader.listen() == []
+    finish_landing(page)
+    page.wait_for_function("heard.length")
+    assert reader.listen()[:2] == ["7 came first", "You lost 120."]
+
+
+def test_focus_survives_a_throw(show: Open) -> None:
+    reader = Reader(page := show(MY_THROW, RULES))
+    assert reader.tab_to("Roll the dice")
+    for view in (replace(MY_THROW, betting=False), replace(TARGET, shooter=1)):
+        send(page, view, RULES)
+        expect(page.locator("#primary")).to_be_focused()
+    assert reader.tab_to("7 first")
+    send(page, replace(OPENING, shooter=1), RULES)
+    assert "Against Ben" in reader.focused()
+
+    reader = Reader(page := show(FULL_TABLE))
+    page.locator("#tool-repeat").focus()
+    send(page, replace(FULL_TABLE, betting=False))
+    expect(page.locator("#tool-repeat")).not_to_be_focused()
+    send(page, FULL_TABLE)
+    expect(page.locator("#tool-repeat")).to_be_focused()
+
+
+def letters(text: str) -> str:
+    return re.sub(r"\W", "", text).lower()
+
+
+@pytest.mark.parametrize(
+    "rules", [view_fixtures.RULES, make_rules(SicboParams())], ids=["craps", "sic bo"]
+)
+def test_names_contain_the_visible_labels(show: Open, rules: GameRules) -> None:
+    is_craps = rules is view_fixtures.RULES
+    empty = replace(view_fixtures.TABLE, me=0, board=(), players=(player("Anna", 0, {}),))
+    page = show(FULL_TABLE if is_craps else empty, rules)
+    for button in page.locator("button.bet").all():
+        spoken = button.aria_snapshot().partition("\n")[0]
+        labels = button.locator(".name, .pay, .field-numbers").all_text_contents()
+        missing = [text for text in labels if letters(text) not in letters(spoken)]
+        assert missing == [], spoken
+    name = "Place 8 pays 7:6 Your bet: 12" if is_craps else "total 4 pays"
+    expect(page.get_by_role("button", name=name)).to_be_visible()
+
+
+def test_race_has_its_own_label(show: Open) -> None:
+    for query in ("", "?view=big-screen"):
+        region = show(TARGET, RULES, query).get_by_label("The race")
+        expect(region.locator("#race li")).to_have_count(8)
+
+
+UNREACHABLE_JS = """() => [...document.querySelectorAll(".price, #table button")]
+  .filter((part) => {
+    if (!part.checkVisibility()) return false;
+    part.scrollIntoView({ block: "nearest" });
+    const { left, right, top, bottom } = part.getBoundingClientRect();
+    const isOnTop = (y) => part.contains(document.elementFromPoint((left + right) / 2, y));
+    const texts = [part, ...part.querySelectorAll("b, strong")];
+    const isCut = texts.some((text) => text.scrollWidth > text.clientWidth + 1);
+    return isCut || scrollX > 0 || right > innerWidth || ![top + 3, bottom - 3].every(isOnTop);
+  })
+  .map((part) => part.id || part.textContent)"""
+"""Returns what is cut off, or stays out of sight after scrolling up or down to it."""
+ZOOMED = (
+    ViewportSize(width=195, height=380),
+    ViewportSize(width=180, height=320),
+    ViewportSize(width=422, height=170),
+    ViewportSize(width=384, height=512),
+    SIZES["laptop at 200 %"],
+)
+
+
+def unreachable(page: Page) -> list[str]:
+    problems = []
+    for view in (OPENING, replace(TARGET, roll_allowed_ms=LATER_MS)):
+        send(page, view, RULES)
+        problems += page.evaluate(UNREACHABLE_JS)
+    return problems
+
+
+def test_every_price_and_button_can_be_reached_at_twice_the_size(show: Open) -> None:
+    page = show(TARGET, RULES)
+    for size in ZOOMED:
+        page.set_viewport_size(size)
+        assert unreachable(page) == [], size
+    page.context.new_cdp_session(page).send("Page.setFontSizes", {"fontSizes": {"standard": 32}})
+    for size in (PHONE, WIDE):
+        page.set_viewport_size(size)
+        assert unreachable(page) == [], size
+        expect(page.locator("body")).to_have_css("font-size", "30px")
+        expect(page.locator(".offers")).to_have_css("font-size", "26px")
+
+
+def take_turn(reader: Reader) -> None:
+    """Do what the announcements ask for."""
+    news = reader.listen()
+    if "Your turn to bet." in news:
+        assert reader.press("With |Done betting")
+    if "Your turn to roll." in news:
+        assert reader.press("Roll the dice")
+
+
+def test_whole_match_is_played_by_keyboard_and_announcements(visit: Visit, tmp_path: Path) -> None:
+    params = replace(UNTIMED, hands=2, rules=encode_choice(CRAPS, RULES.params))
+    with single_node_table(tmp_path / "anna", params, "join", "--admit-all") as (address, _):
+        anna = Reader(visit(address))
+        bob = Reader(sit_down(visit, start_guest_server(address), "Bob"))
+        assert anna.press("Sit down")
+        assert bob.press("Against ")
+        for _ in range(TAPS_MAX):
+            if all(reader.focused().startswith("- heading") for reader in (anna, bob)):
+                break
+            take_turn(anna)
+            take_turn(bob)
+            anna.page.wait_for_timeout(50)
+        for reader in (anna, bob):
+            assert re.search("wins|share|even", reader.focused())
+            reader.listen()
+            heard = reader.transcript
+            assert heard.count("Last hand") == 1
+            assert sum(line.startswith("Finale: ") for line in heard) == 1
+            assert any(re.match(r"You’re \w+ of 2, with", line) for line in heard)
+            assert "Your turn to roll." in heard
+            assert any(re.match("You (win|finish|tie)", line) for line in heard[-2:]), heard
