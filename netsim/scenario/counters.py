@@ -32,6 +32,7 @@ COUNTERS: Mapping[str, str] = {
     "screens_checked": "States of a phone or of an owner's page that were checked.",
     "forecasts_checked": "Those states that said what the next roll would win or lose.",
     "finales_checked": "Those states that said who would win the match with the next roll.",
+    "bets_to_win_checked": "Those states that offered a player the bet to win the match.",
     "homes_checked": "Standings of a group on the Home screen that were checked.",
     "reports_checked": "Reports that a screen fetched at a finale or a podium, and were checked.",
     "departures": "Members who left.",

@@ -1,18 +1,18 @@
-"""Who would win a match on each total of the next roll, and in which place each player would be.
+"""Who would win a match on each total of the next roll, and how those behind could still win.
 
 A total that ends the match decides every bet (R33), so nothing is left to cash out.
 """
 
-from bisect import bisect_right
+from bisect import bisect_left, bisect_right
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from functools import lru_cache
 from itertools import chain
-from typing import TypeAlias
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
 from node.game.felt import nearest_amount
-from node.game.params import CHIPS_MAX
+from node.game.params import BASIS, CHIPS_MAX
 from node.game.registry import TOTALS, outlook
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.views.table import BetView, PlayerView, TableView
@@ -40,11 +40,45 @@ class Ending(msgspec.Struct, frozen=True):
     is_out_of_reach: bool = False
 
 
+class BetToWin(msgspec.Struct, frozen=True):
+    """Adding `amount` chips to the bet `name` makes a player the only winner if `total` is next."""
+
+    name: str
+    amount: int
+    total: int
+
+
+class _OpenBet(NamedTuple):
+    """A bet that can be made now, with the `stakes` that the rules allow on it.
+
+    `profits` is what `stakes.step` chips win on each total, before the rake.
+    """
+
+    key: BetKey
+    name: str
+    stakes: range
+    profits: _Gains
+
+    def won(self, stake: int, total: int, rake_bp: int) -> int:
+        """Return what `stake` chips win on `total`, which must not lose them."""
+        profit = stake // self.stakes.step * self.profits[TOTALS.index(total)]
+        return profit - profit * rake_bp // BASIS
+
+    def least_to_add(self, stake: int, total: int, gap: int, rake_bp: int) -> int:
+        """Return the fewest chips on top of `stake` that win over `gap` more on `total`, or 0."""
+        target = self.won(stake, total, rake_bp) + max(0, gap)
+        if self.won(self.stakes[-1], total, rake_bp) <= target:
+            return 0
+        index = bisect_right(self.stakes, target, key=lambda n: self.won(n, total, rake_bp))
+        return self.stakes[index] - stake
+
+
 class Finale:
     """The ranking of all players after each total of the next roll."""
 
     def __init__(
         self,
+        rules: GameRules,
         players: Sequence[PlayerView],
         largest_bets: Sequence[BetView],
         gains: Mapping[BetView, _Gains],
@@ -54,7 +88,7 @@ class Finale:
 
         `contracts` are the bets that cannot be taken down.
         """
-        self._players, self._largest_bets = players, largest_bets
+        self._rules, self._players, self._largest_bets = rules, players, largest_bets
         self._gains, self._contracts = gains, contracts
         self._bets: list[tuple[BetView, ...]] = []
         for player in players:  # The contract bets of a restored seat stay at its earlier slot.
@@ -100,6 +134,47 @@ class Finale:
         net, ascending = self._nets[total][slot], self._ascending[total]
         return 0 if net is None else 1 + len(ascending) - bisect_right(ascending, net)
 
+    def is_first(self, slot: int, totals: Iterable[int]) -> bool:
+        """Return True if a player would be first on any of `totals`, alone or with others."""
+        return any(self._place(slot, total) == 1 for total in totals)
+
+    def bet_to_win(self, view: TableView, slot: int) -> BetToWin | None:
+        """Return the smallest bet that the table accepts and that can win a player the match.
+
+        Of two equal amounts, the one on the 7 is chosen, or else the one that pays more. There is
+        none for a player who has no seat, has no rival, or would be first on a total that ends the
+        match. `view` is the one from which this finale was made.
+        """
+        totals, player = view.match.ending_totals if view.match else (), self._players[slot]
+        if not player.seated or player.removed or self.is_first(slot, totals):
+            return None
+        found = []
+        for total, bet in _winning_bets(self._rules, view.board, totals):
+            if not self._ascending[total]:
+                continue
+            net = self._nets[total][slot]
+            gap = self._ascending[total][-1] - (player.net if net is None else net)
+            stake = sum(each.stake for each in player.bets if (each.kind, each.number) == bet.key)
+            amount = bet.least_to_add(stake, total, gap, view.rake_bp)
+            if amount and self._has_room(view, player, bet.key, stake, amount):
+                found.append((amount, total != 7, -bet.won(amount, total, 0), bet.name, total))
+        if not found:
+            return None
+        amount, _, _, name, total = min(found)
+        return BetToWin(name, amount, total)
+
+    def _has_room(
+        self, view: TableView, player: PlayerView, key: BetKey, stake: int, amount: int
+    ) -> bool:
+        """Return True if the seat, the stack and the bank (R29) allow `amount` more."""
+        prize = self._rules.prize(key, stake + amount) - self._rules.prize(key, stake)
+        return (
+            (stake > 0 or len(player.bets) < view.bets_per_seat)
+            and amount <= player.stack
+            and prize <= view.bank_spare
+            and prize - amount <= max(0, view.bank_share - player.reserved)
+        )
+
 
 @lru_cache(maxsize=1)  # A state's table part and its seats share one.
 def _latest_finale(
@@ -113,7 +188,7 @@ def _latest_finale(
         visible = rules.visible_board(board, (BetKey(bet.kind, bet.number),))
         gains[bet] = _gains(rules, visible, rake_bp, bet)
     contracts = {bet for bet in bets if rules.is_contract(board, BetKey(bet.kind, bet.number))}
-    return Finale(players, largest_bets, gains, contracts)
+    return Finale(rules, players, largest_bets, gains, contracts)
 
 
 def _largest_bets(rules: GameRules, board: Board) -> Iterator[BetView]:
@@ -121,6 +196,25 @@ def _largest_bets(rules: GameRules, board: Board) -> Iterator[BetView]:
     for key in rules.bet_keys:
         if stake := nearest_amount(rules, board, {}, key, CHIPS_MAX):
             yield BetView(kind=key.kind, number=key.number, name="", stake=stake)
+
+
+@lru_cache(maxsize=16)  # The board stays the same throughout a finale.
+def _winning_bets(
+    rules: GameRules, board: Board, totals: tuple[int, ...]
+) -> tuple[tuple[int, _OpenBet], ...]:
+    """Return each of `totals` with each open bet that wins on it."""
+    bets = [_open_bet(rules, board, largest) for largest in _largest_bets(rules, board)]
+    return tuple((n, bet) for n in totals for bet in bets if bet.profits[TOTALS.index(n)] > 0)
+
+
+def _open_bet(rules: GameRules, board: Board, largest: BetView) -> _OpenBet:
+    key = BetKey(largest.kind, largest.number)
+    step = rules.exposure(board, key, 0).unit
+    stakes = range(step, largest.stake + 1, step)
+    least = bisect_left(stakes, True, key=lambda n: not rules.check_bet(board, {}, key, n))
+    gains = _gains(rules, rules.visible_board(board, (key,)), 0, largest)
+    profits = tuple(chips * step // largest.stake for chips in gains)
+    return _OpenBet(key, rules.bet_name(key), stakes[least:], profits)
 
 
 def finale_of(rules: GameRules, view: TableView) -> Finale | None:

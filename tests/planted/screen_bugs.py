@@ -10,7 +10,7 @@ from node.game.rules import GameRules
 from node.results.game_report import Excerpts
 from node.views import table
 from node.views.crowd import Ranking
-from node.views.finale import Finale
+from node.views.finale import Finale, _OpenBet
 from node.views.table import RollView, TableView
 from node.web.api.live import LiveSessions
 from node.web.state import feed, patches
@@ -35,6 +35,28 @@ def _finale_misplaced(patcher: Patcher) -> None:
     """A finale shows everybody the first member's places."""
     places = Finale.places
     patcher.patch(Finale, "places", lambda self, _slot: places(self, 0))
+
+
+@bug("bet-to-win-ties", rule="screen", scenario="close-race", seeds=5)
+def _bet_to_win_ties(patcher: Patcher) -> None:
+    """The bet to win only draws level with the leader."""
+    least = _OpenBet.least_to_add
+
+    def level(self: _OpenBet, stake: int, total: int, gap: int, rake_bp: int) -> int:
+        return least(self, stake, total, gap - 1, rake_bp)
+
+    patcher.patch(_OpenBet, "least_to_add", level)
+
+
+@bug("bet-to-win-too-large", rule="screen", scenario="close-race", seeds=3)
+def _bet_to_win_too_large(patcher: Patcher) -> None:
+    """The bet to win is always the maximum."""
+    least = _OpenBet.least_to_add
+
+    def most(self: _OpenBet, stake: int, *args: int) -> int:
+        return least(self, stake, *args) and self.stakes[-1] - stake
+
+    patcher.patch(_OpenBet, "least_to_add", most)
 
 
 @bug("seat-outdated", rule="screen", scenario="close-race", seeds=3)

@@ -56,3 +56,12 @@ def outlook(bets: tuple[OpenBet, ...]) -> list[list[int]]:
 def finale_gains(bet: OpenBet) -> dict[int, int]:
     """Return what a match's bet gains in a finale, for each total that decides it."""
     return {n: least for n, (least, _) in zip(TOTALS, outlook((bet,)), strict=True) if least}
+
+
+@lru_cache(64)
+def legal_stakes(empty: OpenBet) -> dict[int, dict[int, int]]:
+    """Return the `finale_gains` of each stake that the rules allow on a bet, lowest stake first."""
+    game, kind = empty.game, empty.kind
+    stakes = range(1, game.limits(kind).maximum + 1)
+    legal = (n for n in stakes if game.is_legal(kind, empty.number, n, empty.point, 0))
+    return {stake: finale_gains(empty._replace(stake=stake)) for stake in legal}

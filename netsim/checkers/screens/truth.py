@@ -3,12 +3,13 @@
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from functools import cached_property
-from math import ceil
+from itertools import product
+from math import ceil, inf
 
 from netsim.checkers.craps_reference import BUY, DONT_PASS, FIELD, LAY, PASS
 from netsim.checkers.references import STAKE_FACTORS
 from netsim.checkers.screens.compare import Json
-from netsim.checkers.screens.forecasts import TOTALS, OpenBet, finale_gains, outlook
+from netsim.checkers.screens.forecasts import TOTALS, OpenBet, finale_gains, legal_stakes, outlook
 from netsim.checkers.screens.record import TableRecord
 from netsim.checkers.session_model import SessionModel
 from node.game.craps.params import CrapsParams
@@ -282,13 +283,51 @@ class Truth:
 
     def _most_on_cards(self, total: int) -> int:
         """Return what all bets that are still open would win on `total`, at their maximum."""
-        game, point, won = self.position.game, self.session.point, 0
-        for kind, number in (BUY, point), (LAY, point), (FIELD, 0):
-            stakes = range(game.limits(kind).maximum, 0, -1)
-            stake = next((n for n in stakes if game.is_legal(kind, number, n, point, 0)), 0)
-            bet = OpenBet(kind, number, stake, 0, 0, point, self._params.rake_bp, game)
-            won += max(0, finale_gains(bet).get(total, 0))
-        return won
+        cards = filter(None, map(legal_stakes, self._cards))
+        return sum(max(0, gains[max(gains)].get(total, 0)) for gains in cards)
+
+    @cached_property
+    def _cards(self) -> list[OpenBet]:
+        """The bets that a finale has, without a stake."""
+        game, point, rake_bp = self.position.game, self.session.point, self._params.rake_bp
+        keys = (BUY, point), (LAY, point), (FIELD, 0)
+        return [OpenBet(*key, 0, 0, 0, point, rake_bp, game) for key in keys]
+
+    def _bet_to_win(self, me: int) -> Json | None:
+        """Return the smallest bet that makes a player the only winner, by trying every stake."""
+        endings = {total: self._finale[total] for total in self._ending_totals}
+        is_playing = me >= 0 and self.players[me]["seated"] and not self.players[me]["removed"]
+        if not is_playing or any(_place(me, nets) == 1 for nets in endings.values()):
+            return None
+        found = []
+        for (total, nets), card in product(endings.items(), self._cards):
+            own = (bet for bet in self.bets.get(me, ()) if bet.kind == card.kind)
+            old = next(own, card)
+            won = finale_gains(old).get(total, 0)
+            net: int = nets[me] if me in nets else self.players[me]["net"]
+            gap = max(nets.values(), default=inf) - net
+            stakes = legal_stakes(card).items()
+            enough = (n for n, gains in stakes if gains.get(total, 0) - won > max(gap, 0))
+            stake = next((n for n in enough if n > old.stake), 0)
+            if stake and self._is_accepted(me, old, stake):
+                found.append((stake - old.stake, total != 7, card.kind == FIELD, card, total))
+        if not found:
+            return None
+        amount, _, _, card, total = min(found)
+        name = self.record.bet_name(card.kind, card.number)
+        return {"name": name, "amount": amount, "total": total}
+
+    def _is_accepted(self, me: int, old: OpenBet, stake: int) -> bool:
+        """Return True if the stack, the seat and the bank allow raising a bet to `stake` (R29)."""
+        player, amount = self.players[me], stake - old.stake
+        prize = max(finale_gains(old._replace(stake=amount, rake_bp=0)).values())
+        is_within_share = player["reserved"] + prize - amount <= self.view["bank_share"]
+        return bool(
+            amount <= player["stack"]
+            and len(player["bets"]) + (not old.stake) <= self._params.bets_per_seat
+            and prize <= self.view["bank_spare"]
+            and (prize <= amount or is_within_share)
+        )
 
     @cached_property
     def needs(self) -> dict[int, list[int]]:
@@ -307,6 +346,7 @@ class Truth:
             self._seats[me] = {
                 "rank": _place(me, self.nets),
                 "places": [_place(me, nets) for nets in self._finale.values() if me >= 0],
+                "bet_to_win": self._bet_to_win(me),
                 "outlook": outlook(self.bets.get(me, ())) if self._craps else [],
                 "has_shooter_bet": self._may_shoot(me),
                 "may_pass_dice": has_dice

@@ -74,6 +74,7 @@ class _Screen:
         count("screens_checked")
         count("forecasts_checked", bool(state["needs"] or any(map(any, state["outlook"]))))
         count("finales_checked", bool(state["finale"]))
+        count("bets_to_win_checked", bool(state.get("bet_to_win")))
         return truth
 
     async def _watch_age(self, source: Callable[[], Computer | None], seconds: int) -> None:

@@ -7,6 +7,7 @@ count its calls.
 """
 
 from collections.abc import Callable, Mapping
+from functools import partial
 
 from node.bots.strategies import craps, fuzz, sicbo
 from node.bots.strategies.moves import Strategy, unless_up
@@ -25,6 +26,10 @@ def _stateless(strategy: Strategy) -> StrategyFactory:
     return lambda _rules, _seed: strategy
 
 
+def _racing(strategy: Strategy) -> StrategyFactory:
+    return lambda rules, _seed: partial(craps.play_to_win, strategy, rules)
+
+
 def shooter_command(rules: GameRules) -> str:
     """Return a bet command that qualifies a player to roll the dice."""
     return f"{rules.shooter_bet} {SHOOTER_STAKE}"
@@ -40,14 +45,14 @@ _ANY_GAME: Mapping[str, StrategyFactory] = {
 }
 _OWN_STRATEGIES: Mapping[int, Mapping[str, StrategyFactory]] = {
     CRAPS: {
-        "pass": _stateless(craps.bet_pass),
-        "place": _stateless(craps.bet_place),
-        "dont": _stateless(craps.bet_dont),
-        "field": _stateless(craps.bet_field),
-        "come": _stateless(craps.bet_come),
-        "cross": _stateless(craps.bet_cross),
-        "hedge": _stateless(craps.bet_hedge),
-        "martingale": lambda _rules, _seed: craps.double_pass(),
+        "pass": _racing(craps.bet_pass),
+        "place": _racing(craps.bet_place),
+        "dont": _racing(craps.bet_dont),
+        "field": _racing(craps.bet_field),
+        "come": _racing(craps.bet_come),
+        "cross": _racing(craps.bet_cross),
+        "hedge": _racing(craps.bet_hedge),
+        "martingale": lambda rules, _seed: partial(craps.play_to_win, craps.double_pass(), rules),
     },
     SICBO: {
         "small": _stateless(sicbo.bet_small),

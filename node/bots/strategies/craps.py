@@ -2,6 +2,8 @@
 
 from node.bots.strategies.moves import Doubler, Move, Strategy, is_up, unless_up
 from node.game.craps.board import POINT
+from node.game.rules import GameRules
+from node.views.finale import finale_of
 from node.views.table import TableView
 
 FLAT = 10
@@ -20,6 +22,20 @@ The stakes make the payouts of 1:2, 2:3 and 5:6 whole chips (rule R18 in docs/cr
 def point_of(view: TableView) -> int:
     """Return the point, or 0 on a come-out roll."""
     return view.board[POINT] if view.board else 0
+
+
+def play_to_win(strategy: Strategy, rules: GameRules, view: TableView) -> tuple[Move, ...]:
+    """Follow `strategy`, except in a finale that the bot can win.
+
+    There it makes the bet to win. Once a total puts it first, it bets no more, because the habits
+    of `strategy` could lose it that place.
+    """
+    if view.match and (finale := finale_of(view.current_rules(rules), view)):
+        if bet := finale.bet_to_win(view, view.me):
+            return (f"{bet.name} {bet.amount}",)
+        if finale.is_first(view.me, view.match.ending_totals):
+            return ()
+    return strategy(view)
 
 
 def bet_pass(view: TableView) -> tuple[Move, ...]:

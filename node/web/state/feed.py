@@ -48,7 +48,7 @@ from node.storage.internet import internet_notice
 from node.texts import Text, Wording
 from node.views.calls import StickmanCall, call_of
 from node.views.crowd import RAIL_PLAYERS, Ranking, Totals, totals_of
-from node.views.finale import Ending, finale_of
+from node.views.finale import BetToWin, Ending, finale_of
 from node.views.lobby import JoinRequestView
 from node.views.needs import needs_of
 from node.views.table import PlayerView, RollView, TableView, TopWin, session_of
@@ -130,6 +130,7 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
         needs: In a match, what each total from 2 to 12 wins for up to 16 leaders, by slot.
         finale: Who would win on each total with which the next roll would end the match.
         places: Before such a roll, the viewer's place after each total from 2 to 12, or 0 for none.
+        bet_to_win: If no total in `finale` puts the viewer first, the smallest bet that would.
         bet_controls: For each of the viewer's bets, whether it can be taken down or called off.
         may_pass_dice: True if the viewer is the shooter and may pass the dice now.
         has_shooter_bet: True if the viewer's bets would allow them to roll.
@@ -170,6 +171,7 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
     needs: dict[str, tuple[int, ...]] = msgspec.field(default_factory=dict)
     finale: tuple[Ending, ...] = ()
     places: tuple[int, ...] = ()
+    bet_to_win: BetToWin | None = None
     bet_controls: tuple[BetControl, ...] = ()
     may_pass_dice: bool = False
     has_shooter_bet: bool = False
@@ -286,6 +288,7 @@ def game_page_state(rules: GameRules, view: TableView) -> PageState:
         bet_controls=_controls(rules, board, bets),
         finale=tuple(map(finale.ending, ending_totals)) if finale else (),
         places=finale.places(view.me) if finale and view.me >= 0 else (),
+        bet_to_win=finale.bet_to_win(view, view.me) if finale and view.me >= 0 else None,
         may_pass_dice=_may_pass_dice(rules, view, view.me),
         has_shooter_bet=bool(view.match) or rules.may_shoot(board, bets),
     )
@@ -371,6 +374,16 @@ class TablePart:
         """Return the `PageState.places` of the player at `slot`."""
         return self._finale.places(slot) if self._finale else ()
 
+    def bet_to_win(self, slot: int) -> BetToWin | None:
+        """Return the `PageState.bet_to_win` of the player at `slot`."""
+        return self._finale.bet_to_win(self.state.view, slot) if self._finale else None
+
+    def bets_to_win(self) -> dict[bytes, Json]:
+        """Return each `bet_to_win` that there is, as a seat has it, by identity key."""
+        keys = self.state.view.member_keys if self._finale else ()
+        bets = ((key, self.bet_to_win(slot)) for slot, key in enumerate(keys))
+        return {bytes.fromhex(key): msgspec.to_builtins(bet) for key, bet in bets if bet}
+
     def seat(self, slot: int) -> Json:
         """Return the patch that makes `document` the table as the player at `slot` sees it."""
         rules, view = self._rules, replace(self.state.view, me=slot)
@@ -390,6 +403,7 @@ class TablePart:
             "view": own,
             "rank": self.ranking.rank(slot),
             "places": self.places(slot),
+            "bet_to_win": msgspec.to_builtins(self.bet_to_win(slot)),
             "may_pass_dice": _may_pass_dice(rules, view, slot),
         }
 
@@ -505,6 +519,7 @@ class TableFeed:
         self._watchers: dict[bytes, dict[Callable[[], None], SendDice | None]] = {}  # By member.
         self._sent_dice: dict[int, tuple[str, int, int]] = {}  # The last roll, by session slot.
         self._woken_at: dict[bytes, float] = {}  # For the members in `_watchers`.
+        self._sent_bets_to_win: dict[bytes, Json | None] = {}  # Likewise.
         self._headline: object = None  # As of the last heartbeat.
         self._actors: list[int] = []  # The slots that have acted since the last update.
         self._member_count = 0  # As of the last update.
@@ -629,13 +644,22 @@ class TableFeed:
         return [*actors, *self._heartbeat_audience()] if is_due else actors
 
     def _heartbeat_audience(self) -> list[bytes]:
-        """Return everybody, or those who are stale if a large crowd has done nothing but bet."""
+        """Return everybody, or only some if a large crowd has done nothing but bet.
+
+        Those are the viewers who are stale, and those whose bet to win has changed.
+        """
         if self._member_count > LARGE_CROWD and self._watchers and (table := self.node.table):
             sessions = table.runtime.replica.final.game.sessions
-            before, self._headline = self._headline, _headline(self._part(table, -1).state)
+            part = self._part(table, -1)
+            before, self._headline = self._headline, _headline(part.state)
             if before == self._headline and sum(map(bool, sessions)) <= 1:
                 since = trio.current_time() - LARGE_STALE_SECONDS + HEARTBEAT_SECONDS / 2
-                return [member for member, at in self._woken_at.items() if at < since]
+                bets, sent = part.bets_to_win(), self._sent_bets_to_win
+                return [
+                    member
+                    for member, at in self._woken_at.items()
+                    if at < since or bets.get(member) != sent.get(member)
+                ]
         return [*self._watchers]
 
     def _wake(self, viewers: Iterable[bytes]) -> None:
@@ -660,6 +684,7 @@ class TableFeed:
         del self._watchers[member][wake]
         if not self._watchers[member]:
             del self._watchers[member], self._woken_at[member]
+            self._sent_bets_to_win.pop(member, None)
 
     async def refresh(self) -> None:
         """Discard the parts, which may be older than what a caller has seen elsewhere.
@@ -747,6 +772,7 @@ class TableFeed:
             view.players[slot], part.ranking.rank(slot), _may_pass_dice(table.rules, view, slot),
             view.chain, view.session, view.rolls, view.board, view.ended,
             part.ranking.is_crowd, part.state.proof, slot in part.ranking.shown, part.places(slot),
+            part.bet_to_win(slot),
         )  # fmt: skip
         is_valid, viewer.basis = basis == viewer.basis, basis
         return part, viewer.seat if is_valid else self._seat(table, part, slot)
@@ -785,7 +811,10 @@ class TableFeed:
     def next_message(self, viewer: Viewer) -> Message:
         """Return the `TableMessage` that brings `viewer` up to the last update, or ()."""
         if (table := self.node.table) is not None:
-            return viewer.advance(*self._look(table, viewer))
+            part, seat = self._look(table, viewer)
+            if viewer.member and viewer.member in self._watchers:
+                self._sent_bets_to_win[viewer.member] = seat.get("bet_to_win")
+            return viewer.advance(part, seat)
         is_moving = isinstance(self.node.stage.value, Starting | AtTable)
         if is_moving or not viewer.seat or "node_error" in viewer.seat:
             return ()

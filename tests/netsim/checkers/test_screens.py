@@ -85,7 +85,7 @@ limits.small_screens = true
 liveness = {podiums = 1, within = "300s"}
 """
 MATCHES_MAX = 10
-"""Matches are played until somebody wins a bet, because only then does a screen have top wins."""
+"""Matches are played until a screen has had top wins, and one has had a bet to win."""
 CASINO = """
 table = {guests = [0], rules = ["betting_min_ms=1000", "rake_bp=300", "minutes=5"]}
 fault = [{kind = "end-game", on = "rolls", nth = 4}]
@@ -186,7 +186,8 @@ def samples() -> list[Sample]:
             patcher.patch(screens, check.__name__, partial(collect, kind, check))
         for seed in range(MATCHES_MAX):
             _play(MATCH, seed)
-            if any("'top_wins': [{" in repr(shown) for _, shown, _ in found):
+            seen = "".join(repr(shown) for _, shown, _ in found)
+            if "'top_wins': [{" in seen and "'bet_to_win': {" in seen:
                 break
         _play(CASINO, 0)
         _play(SICBO, 0)

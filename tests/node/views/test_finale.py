@@ -1,11 +1,14 @@
-"""Ranks, the crowd's split, and the prediction of a match's result."""
+"""Ranks, the crowd's split, the prediction of a match's result, and the bet to win."""
 
 import random
+from itertools import product
 
 import pytest
 from msgspec.structs import replace
 
 from consensus.encoding import Digest
+from node.bots.bot import operations_of
+from node.bots.strategies import STRATEGIES
 from node.game import operations as op
 from node.game.cash_out import cash_out
 from node.game.craps.bets import CrapsBet
@@ -13,7 +16,7 @@ from node.game.craps.dice import SUMS, outcome_of
 from node.game.game_clock import GameClock
 from node.game.registry import CRAPS, GAMES, rules_in_hand, valid_rules
 from node.views.crowd import Ranking, totals_of
-from node.views.finale import BETS_CACHED, Ending, finale_of
+from node.views.finale import BETS_CACHED, BetToWin, Ending, finale_of
 from node.views.table import BetView, PlayerView, TableView, build_view
 from node.web.state.feed import TablePart, game_page_state
 from tests.node.game.real_games import MATCH
@@ -119,6 +122,87 @@ def test_finale_counts_all_tied_winners_but_no_removed_player() -> None:
     *players, last = part.state.view.players
     restored = replace(view, players=(*players, replace(last, replaces=(0,))))
     assert Ending(4, ("P7",), 1, 300) in part_of(restored).state.finale
+
+
+def behind_by(gap: int, *bets: tuple[CrapsBet, int, int], rake_bp: int = 0) -> TableView:
+    """Return a finale on 6 as P1 sees it, who has `bets` and is `gap` chips behind P0."""
+    game = last_hand(rake_bp)
+    game.bet(0, CrapsBet.FIELD, 100)
+    game.roll(outcome_of(2, 4))
+    for kind, number, chips in bets:
+        game.bet(1, kind, chips, number)
+    leader, own, *_ = (view := view_of(game)).players
+    return replace(view, me=1, players=(replace(leader, net=gap), replace(own, is_ranked=True)))
+
+
+def with_own(view: TableView, **changes: object) -> TableView:
+    return replace(view, players=(view.players[0], replace(view.own, **changes)))
+
+
+def offer_in(view: TableView) -> BetToWin | None:
+    return game_page_state(RULES, view).bet_to_win
+
+
+@pytest.mark.parametrize(
+    ("gap", "bets", "offer"),
+    [
+        (0, (), None),  # A shared first place.
+        (1, (), BetToWin("buy 6", 100, 6)),
+        (239, (), BetToWin("buy 6", 200, 6)),
+        (240, (), BetToWin("buy 6", 205, 6)),  # 200 would only tie.
+        (359, (), BetToWin("buy 6", 300, 6)),
+        (360, (), None),
+        (119, [(CrapsBet.BUY, 6, 100)], None),  # First on 6.
+        (121, [(CrapsBet.BUY, 6, 100)], BetToWin("buy 6", 5, 6)),
+        (101, [(CrapsBet.LAY, 6, 120)], BetToWin("lay 6", 6, 7)),
+        (120, [(CrapsBet.FIELD, 0, 100)], BetToWin("buy 6", 185, 6)),
+    ],
+)
+def test_bet_to_win_is_the_least_that_beats_the_leader(
+    gap: int, bets: list[tuple[CrapsBet, int, int]], offer: BetToWin | None
+) -> None:
+    assert offer_in(behind_by(gap, *bets)) == offer
+
+
+def test_bet_to_win_makes_up_for_the_rake() -> None:
+    assert offer_in(behind_by(239, rake_bp=500)) == BetToWin("buy 6", 210, 6)
+
+
+@pytest.mark.parametrize("short", [0, 1])
+def test_bet_to_win_needs_the_chips_the_bank_and_room_on_the_seat(short: int) -> None:
+    view = behind_by(359)
+    for limited in (
+        with_own(view, stack=300 - short),
+        replace(view, bank_spare=360 - short),
+        replace(view, bank_share=60 - short),
+        replace(view, bets_per_seat=1 - short),
+    ):
+        assert offer_in(limited) == (None if short else BetToWin("buy 6", 300, 6))
+
+
+def test_bet_to_win_needs_a_seat_and_a_rival_but_no_rank() -> None:
+    view = behind_by(1)
+    assert offer_in(newcomer := with_own(view, is_ranked=False))
+    assert not offer_in(with_own(view, seated=False))
+    assert not offer_in(with_own(view, removed=True))
+    assert not offer_in(replace(newcomer, me=0, players=(newcomer.own,)))
+
+
+@pytest.mark.slow
+def test_bot_that_makes_the_bet_to_win_really_wins_alone_and_then_bets_no_more() -> None:
+    bot, totals = STRATEGIES[CRAPS]["field"](RULES, 0), set()
+    for seed, slot in product((1, 2), range(len(NAMES))):
+        game = before_the_end(seed)
+        if not (offer := offer_in(view := replace(view_of(game), me=slot))):
+            continue
+        (receipt,) = game.run_block(*((slot, one) for one in operations_of(bot(view), view, RULES)))
+        assert (receipt.code, game.stacks[slot]) == (0, view.own.stack - offer.amount)
+        assert bot(replace(view_of(game), me=slot)) == ()
+        game.roll(SUMS.index(offer.total), ms=6_000)
+        nets = [player.net for player in view_of(game).players]
+        assert nets.pop(slot) > max(nets)
+        totals.add(offer.total)
+    assert totals == {4, 7}
 
 
 def test_player_without_a_decided_bet_is_not_ahead_of_those_who_lost() -> None:

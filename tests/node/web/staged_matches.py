@@ -46,6 +46,8 @@ OPENING = match({}, 0, "24 61", {"pass": -40, "buy 6": -40, "field": -40})
 LAST_HAND = MatchView(hand=5, hands=5, stake=100, next_stake=0, is_quick=True, ending_totals=(6, 7))
 RIVALS = player("Anna", 10, {"pass": 40}), player("Ben", 0, {"dont": 40})
 FINALE = replace(TARGET, match=LAST_HAND, shooter=1, players=RIVALS)
+BEHIND = replace(FINALE, players=(player("Anna", 0, {}), player("Ben", 239, {})))
+"""A finale in which Anna wins on 6 if she bets 200."""
 SHORTEST = ViewportSize(width=320, height=460)
 """The least that a match needs: a small phone with the toolbars of its browser."""
 

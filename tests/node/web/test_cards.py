@@ -27,6 +27,7 @@ from tests.node.web.languages import prefer
 from tests.node.web.layout import CLIPPED_JS, HIDDEN_JS, PHONE, SIZES, SMALL, WIDE
 from tests.node.web.phones import sit_down
 from tests.node.web.staged_matches import (
+    BEHIND,
     FINALE,
     LAST_HAND,
     OPENING,
@@ -96,6 +97,24 @@ def test_finale_shows_places_and_asks_done_betting_unless_it_is_quick(show: Open
     expect(page.locator("#headline")).to_have_text("7 came first")
     expect(page.locator("#felt")).to_have_text("And the winner is…")
     expect(page.locator("#race")).to_have_count(0)
+
+
+def test_bet_to_win_makes_the_bet_that_it_has_shown_once(show: Open) -> None:
+    page, (anna, ben) = show(BEHIND, RULES), BEHIND.players
+    button = page.get_by_role("button", name="to win on")
+    expect(button).to_have_text("Bet 200 to win on 6 6 first")
+    expect(button).to_be_enabled()
+    assert_accessible(page)
+    page.evaluate("() => { window.timer = setTimeout; window.setTimeout = () => -1; }")
+    send(page, replace(BEHIND, players=(anna, replace(ben, net=200))), RULES)
+    button.filter(has_text="Bet 170").dispatch_event("click")
+    assert page.evaluate("posted") == []
+    page.evaluate("() => { window.setTimeout = timer; holdsReplies = true; }")
+    send(page, replace(BEHIND, players=(anna, replace(ben, net=300))), RULES)
+    button.filter(has_text="Bet 255").dblclick()
+    ((_, (sent,)),) = page.wait_for_function("posted.length && posted").json_value()
+    assert (sent["bet"], sent["amount"]) == ("buy 6", 255)
+    expect(button).to_have_count(0)
 
 
 @pytest.mark.parametrize(("me", "text"), [(150, ["151st of 193"]), (199, [])])
@@ -296,6 +315,7 @@ def test_every_stage_fits_the_smallest_phone(show: Open, context: BrowserContext
         replace(TARGET, roll_allowed_ms=900_000),
         replace(TARGET, players=(replace(TARGET.players[0], stack=0), *others)),
         FINALE,
+        BEHIND,
     ):
         send(page, view, RULES)
         assert page.evaluate(CLIPPED_JS) + page.evaluate(HIDDEN_JS) == []

@@ -7,12 +7,14 @@ from pathlib import Path
 
 import pytest
 import trio
+from msgspec.structs import replace
 from trio.testing import MockClock, wait_all_tasks_blocked
 
 from netsim.tiers.node.live_protocol import RefusedError
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
-from node.game.operations import PlaceBet, SetPaused, Sit
+from node.game.craps.board import POINT
+from node.game.operations import PlaceBet, Roll, SetPaused, Sit, TakeDown
 from node.group.admission.credentials import pass_digest
 from node.group.admission.policy import PHONE_REQUEST_MS
 from node.lifecycle.node import NodeOptions
@@ -25,7 +27,7 @@ from node.web.api.visitor import Visitor
 from node.web.http.budget import Client, Part
 from node.web.http.channel import SOCKET_BYTES
 from node.web.http.websocket import PING_SECONDS
-from node.web.state.feed import BET_BYTES
+from node.web.state.feed import BET_BYTES, Viewer
 from node.web.state.messages import Hello
 from node.web.state.patches import Json
 from tests.harness import raw_socket as raw
@@ -391,6 +393,50 @@ async def test_large_crowd_gets_a_pause_with_the_next_heartbeat_but_bets_only_wh
     assert await is_woken_after(SetPaused(1))
     monkeypatch.setattr("node.web.state.feed.LARGE_STALE_SECONDS", 0)
     assert await is_woken_after()
+
+
+@pytest.mark.slow
+async def test_large_crowd_gets_a_changed_bet_to_win_with_the_next_heartbeat(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    for name in "LARGE_CROWD", "RAIL_PLAYERS", "LARGE_BATCH_SECONDS":
+        monkeypatch.setattr(f"node.web.state.feed.{name}", 0)
+    monkeypatch.setattr("node.web.state.feed.LARGE_STALE_SECONDS", 1_000)
+    params = replace(MATCH, hands=1, betting_min_ms=0, betting_max_ms=80_000)
+    async with hosting_lobby(tmp_path, params=params) as host:
+        await host.start_game()
+        feed, runtime, viewer = host.feed, host.table.runtime, Viewer(GUS.identity.public_key)
+        await runtime.submit([Sit(0)])
+        await host.join(GUS, "Gus")
+        while not (point := host.table.view().board[POINT]):
+            sides = (PlaceBet(0, kind, 0, 10) for kind in (CrapsBet.PASS, CrapsBet.DONT_PASS))
+            await runtime.submit([TakeDown(0, CrapsBet.DONT_PASS, 0), *sides, Roll(0)])
+            await until(lambda: host.table.view().betting)
+        sit = sign_action(GUS.identity, runtime.table.chain_id, 1, 1, (Sit(0),))
+        async with host.socket(GUS) as socket:
+            await socket.call("action", envelope=sit.envelope)
+        await until(lambda: host.table.view().players[1].seated)
+        sent = list[object]()
+        feed.watch(viewer.member, lambda: sent.append(feed.next_message(viewer)))
+
+        async def heartbeat_after(*operations: AnyOperation) -> None:
+            sent.clear()
+            await runtime.submit(operations)
+            feed._broadcast_at = 0
+            feed._schedule_update()
+            await feed._updated.wait()
+
+        await feed.refresh()
+        feed.next_message(viewer)
+        await heartbeat_after()
+        assert viewer.seat["bet_to_win"]
+        for kind in CrapsBet.BUY, CrapsBet.LAY:
+            for operation in PlaceBet(0, kind, point, 30), TakeDown(0, kind, point):
+                before = viewer.seat["bet_to_win"]
+                await heartbeat_after(operation)
+                was_woken = bool(sent)
+                now = (await feed.page_state(viewer.member)).get("bet_to_win")
+                assert (viewer.seat["bet_to_win"], was_woken) == (now, now != before)
 
 
 async def test_seat_is_no_address_from_which_more_phones_can_join(tmp_path: Path) -> None:

@@ -149,6 +149,20 @@ export function cardRemedy(game, name, removable) {
 }
 
 /**
+ * Return the finale's bet to win, or null. The node's offer does not count the viewer's pending
+ * changes, and a guest's node could invent one, so it must fit what the page knows.
+ *
+ * @param {Game} game
+ * @param {Pending} pending
+ */
+export function betToWin(game, pending) {
+  const offer = game.bet_to_win;
+  if (!offer?.amount || Object.keys(pending).length) return null;
+  const budget = Math.min(offer.amount, availableChips(game));
+  return affordableStake(game, offer.name, budget) === offer.amount ? offer : null;
+}
+
+/**
  * Return up to three amounts to add to an odds bet: single odds, half of `max`, and `max`.
  *
  * @param {Game} game

@@ -83,7 +83,7 @@ export function tableTopics(game, next) {
 
 /** @param {Game} game @param {Api<"MatchView">} match @returns {Topics} */
 function matchTopics(game, match) {
-  const { view, shooter, rank, totals } = game;
+  const { view, shooter, rank, totals, bet_to_win: offer } = game;
   const hasRivals = totals.ranked > 1;
   const score = signed(view.players[view.me]?.net ?? 0);
   const standing = t("spoken.place", { place: ordinal(rank), players: totals.ranked, score });
@@ -94,6 +94,8 @@ function matchTopics(game, match) {
     shooter: hasDice ? topic(hasDice.index, aboutPlayer("table.hint.hasDice", hasDice)) : false,
     finale: game.finale.length > 0 && topic("", t("spoken.finale", { n: game.point })),
     chances: game.finale.length > 0 && hasRivals && chancesTopic(game),
+    // Its amount follows the others' bets, and the button has the latest.
+    offer: offer ? topic(view.rolls, t("plain.betToWin", { ...offer, n: offer.amount })) : false,
   };
 }
 

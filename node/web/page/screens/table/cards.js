@@ -13,6 +13,7 @@ import { t } from "../../texts/catalog.js";
 import { primaryButton, rowText, singleClick } from "../../ui/controls.js";
 import { closeSheet, openSheet, toast } from "../../ui/dialog.js";
 import { $, h, patch } from "../../ui/dom.js";
+import { betToWinItem, updateBetToWin } from "./bet_to_win.js";
 import { chipRow } from "./chips.js";
 import { roomyScreen } from "./felt.js";
 import { closingText, raceRows, soleLeader } from "./race.js";
@@ -185,10 +186,14 @@ export function drawCards(match) {
   updatePrices(offered);
   const { point, isMember, displayedBets, places } = game;
   const hasForecast = point && (Object.keys(displayedBets).length || places.some(Boolean));
+  const offer = updateBetToWin();
+  const items = [point, 7].map((n) => (n === offer?.total ? betToWinItem(offer) : forecast(n)));
   patch(
     $("felt"),
     isMember && score(),
-    hasForecast ? h("ul.forecast", [point, 7].map(forecast)) : adviceLine(match),
+    hasForecast || offer
+      ? h("ul.forecast", { id: "forecast", tabindex: -1 }, items)
+      : adviceLine(match),
     h("div.offers", offered.map(card)),
   );
 }

@@ -79,6 +79,12 @@ export const state = {
     guardTimer: undefined,
   },
 
+  betToWin: {
+    shown: "", // The offer that was last drawn, as JSON.
+    /** @type {Timer} Runs while the offer ignores taps. */
+    guardTimer: undefined,
+  },
+
   stage: {
     /** @type {Shown} What the previous call of `drawStage` showed. Cues announce the changes. */
     shown: { gameId: null, rolls: 0, landed: 0, isOut: false, turn: "" },
