@@ -345,7 +345,8 @@ class Peers:
     def _receive(self, peer: Peer, frame: bytes) -> bool:
         """Store a peer's status message, unless a newer one is stored. Return False if invalid."""
         own = peer.outgoing.value
-        may_list_members = not peer.is_member and own is not None and bool(own.requests)
+        is_asking = own is not None and bool(own.requests) and not own.hosted
+        may_list_members = is_asking and not peer.is_member
         if len(frame) > PRESENCE_BYTES_MAX and not may_list_members:
             return False
         try:

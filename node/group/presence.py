@@ -275,7 +275,8 @@ class Presence(Record, frozen=True):
         hosted: The lobby that the sender hosts, if any.
         consent: Its player's agreement to start a new table, if any.
         requests: Join requests. To a member of its table, the sender forwards those that it has
-            received. To any other node, it sends only its own.
+            received. To the computers in its full lobby, it forwards those of the latecomers. To
+            any other node, it sends only its own.
         secret: With the sender's own request, the secret from the recipient's invite, or empty.
         declined: The ids of the pending requests that its player has declined.
         answer: The answer to the recipient's request.

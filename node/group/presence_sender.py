@@ -15,7 +15,7 @@ from node.group.next_table.situation import Situation
 from node.group.next_table.states import Moved
 from node.group.open_group import OpenGroup
 from node.group.peers import STRANGER_SECONDS, Peer
-from node.group.presence import Answer, ClusterStatus, Presence
+from node.group.presence import FORWARDED_MAX, Answer, ClusterStatus, Presence, SignedRequest
 from node.group.seat_request import SeatRequest
 
 FAREWELL_SECONDS = 1.0
@@ -53,6 +53,8 @@ class PresenceSender:
         if isinstance(now.state, Moved):
             facts = None
         forwarded = () if facts is None else admission.forwarded(facts)
+        latecomers = self._latecomers(now)
+        in_lobby = {each.identity for each in now.screen.computers} if latecomers else set()
         for peer in peers:
             presence, answer = presence_for(now, peer.facts), answers.get(peer)
             if facts is not None:
@@ -62,6 +64,8 @@ class PresenceSender:
                     presence, requests=forwarded, declined=admission.declined,
                     wants_hall=int(admission.wants_hall(facts)),
                 )  # fmt: skip
+            if peer.link.peer in in_lobby:
+                presence = replace(presence, requests=latecomers)
             is_asked = now.inviter == peer.link.peer and not peer.is_member
             presence = self._visible_part(presence, peer, answer, is_asked=is_asked)
             if is_asked:
@@ -74,6 +78,13 @@ class PresenceSender:
             peer.outgoing.set(presence)
             is_busy = is_asked or (answer is not None and not answer.refusal)
             self._set_deadline(peer, now, is_busy=is_busy)
+
+    def _latecomers(self, now: Situation) -> tuple[SignedRequest, ...]:
+        """Return the requests that the host of a full lobby forwards to the computers in it."""
+        is_hosting = not isinstance(now.state, Moved) and now.hosted is not None
+        facts = self._group.admission_facts() if is_hosting else None
+        waiting = [] if facts is None else self._group.admission.latecomers(facts)
+        return tuple(SignedRequest(request.envelope) for request in waiting[:FORWARDED_MAX])
 
     def _visible_part(
         self, presence: Presence, peer: Peer, answer: Answer | None, *, is_asked: bool

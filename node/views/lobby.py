@@ -23,6 +23,10 @@ def address_text(address: str) -> str:
     return f"through the {address}" if address in {RELAY, PROXY} else f"from {address}"
 
 
+WAITS_FOR_START = Text("applicant_waits")
+"""The `LobbyPlayer.note` of a computer that has found the lobby full."""
+
+
 class AddressView(msgspec.Struct, frozen=True, kw_only=True):
     """An address from which phones have joined at this computer. Only its owner sees it.
 
@@ -140,7 +144,8 @@ class LobbyView(msgspec.Struct, frozen=True, kw_only=True):
         params: The encoded `GameParams`.
         keeps_stacks: True if players start with their last stacks instead of the buy-in.
         seats: The game starts automatically once this many computers are in the lobby.
-        players: The host, and then the others in order of arrival.
+        players: The host, and then the others in order of arrival. On the host's side, the
+            computers that have found the lobby full come last.
         invite: On the host's side, the link for computers; otherwise "".
         requests: On the host's side, the uninvited players who wait to be let in.
         removed_names: The people that this player has removed from the group and not let back in.

@@ -157,7 +157,7 @@ def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Pres
     label += f" without {', '.join(without)}" if without else ""
     warns = warns_of_lost_bets(view, without)
     keeps_stacks = request.keep_stacks or says_stacks_are_kept(game.terms)
-    latecomers = _latecomers(game.notes)
+    latecomers = latecomers_in(game.notes)
     click = Founding(
         game.computers, without, continues, game.phones, warns, keeps_stacks, latecomers
     )
@@ -165,7 +165,7 @@ def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Pres
     return Press(button, label, request, founds=click, follows=follows, variants=variants)
 
 
-def _latecomers(notes: Sequence[Text]) -> tuple[str, ...]:
+def latecomers_in(notes: Sequence[Text]) -> tuple[str, ...]:
     """Return the computers of which a screen says that they join after the start."""
     names = next((note.values["names"] for note in notes if note.code == "note_latecomers"), ())
     assert isinstance(names, tuple), "the note lists names"

@@ -299,6 +299,7 @@ class Player:
         click = Founding(
             agreement.computers, agreement.without, phones=agreement.phones,
             keeps_stacks=buttons.says_stacks_are_kept(lobby.terms),
+            latecomers=buttons.latecomers_in(agreement.notes),
         )  # fmt: skip
         must_agree = not agreement.has_agreed or agreement.must_confirm
         if self._friends("table") and self._has_waited_too_long("lobby"):  # They play elsewhere.

@@ -1,7 +1,8 @@
 """Every click that a node makes in place of its owner.
 
 The autopilot reads the situation after each step, and gives `NextTable` the same commands that a
-player would. Nobody has seen its screen, so its click approves no phone that needs an approval.
+player would. Nobody has seen its screen, so its click approves no phone that needs an approval,
+and no computer that waits at a full lobby.
 """
 
 from collections.abc import Callable
@@ -16,6 +17,7 @@ from node.group.autopilot.reasons import AutoReason
 from node.group.autopilot.server import Server
 from node.group.next_table.commands import Agree, Command
 from node.group.next_table.facts import HostFacts, JoinerFacts, TableFacts
+from node.group.next_table.lobby import Screen
 from node.group.next_table.situation import Situation
 from node.group.next_table.states import Moved
 from node.group.next_table.view import next_game_view
@@ -65,7 +67,7 @@ class Autopilot:
 
     def _start_lobby(self, now: Situation, host: HostFacts) -> Command | None:
         """Start once all seats are taken, and confirm that if the players then change."""
-        screen, agreement = now.screen, now.agreement
+        screen, agreement = _without_latecomers(now.screen), now.agreement
         # A player who has named no number of seats has not agreed to whoever fills the lobby.
         starts_when_full = host.seats < MEMBERS_MAX or self._confirms
         if starts_when_full and now.click is None and len(screen.computers) >= host.seats:
@@ -79,7 +81,7 @@ class Autopilot:
 
     def _confirm(self, now: Situation, facts: AutopilotFacts) -> Command | None:
         """Agree to each table with sound rules that the host proposes, for bots and scripts."""
-        screen, terms = now.screen, now.screen.terms
+        screen, terms = _without_latecomers(now.screen), now.screen.terms
         is_asked = now.click is None or (now.agreement.must_confirm and screen.shows_draft)
         if self._confirms and is_asked and terms and terms.params in facts.sound_params:
             return Agree(screen, terms, reason=AutoReason.CONFIRMS)
@@ -156,8 +158,15 @@ class Autopilot:
         self.phone_start = vote.view
         if not vote.is_due(facts.now_ms):
             return None
-        screen = replace(now.screen, phones=tuple(occasion.phones), new=())
+        screen = replace(now.screen, latecomers=(), phones=tuple(occasion.phones), new=())
         return Agree(screen, terms, is_proposal=True, reason=AutoReason.PHONES)
+
+
+def _without_latecomers(screen: Screen) -> Screen:
+    """Return a new table's screen on which a click neither approves nor recognizes a latecomer."""
+    late = {computer.identity for computer in screen.latecomers}
+    new = tuple(entry for entry in screen.new if entry.identity not in late)
+    return replace(screen, latecomers=(), new=new)
 
 
 def _podium(now: Situation, facts: AutopilotFacts) -> Occasion | None:

@@ -185,12 +185,14 @@ class HostFacts(msgspec.Struct, frozen=True, kw_only=True):
         terms: The name and the rules of the table that it proposes.
         seats: The most computers, including the host.
         applicants: The known and the invited devices that ask for a seat, in order of arrival.
+        latecomers: The further known and invited computers, for which the lobby has no seat.
         closing_stacks: As in `Closing`.
     """
 
     terms: Terms
     seats: int
     applicants: Sequence[Member] = ()
+    latecomers: Sequence[Member] = ()
     closing_stacks: Mapping[str, int] = {}
 
 
@@ -199,10 +201,12 @@ class JoinerFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         inviter: The identity key of the invite's sender. The terms of its lobby are valid.
+        latecomers: The computers whose valid join requests the inviter has forwarded.
         closing_stacks: As in `Closing`.
     """
 
     inviter: bytes
+    latecomers: Sequence[Member] = ()
     closing_stacks: Mapping[str, int] = {}
 
 

@@ -36,8 +36,8 @@ class Screen(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         terms: The terms of the game that the host or another player proposes, or None.
         computers: The computers that would start the table, sorted by identity key.
-        latecomers: The computers for which the descriptor has no room. They join the table once it
-            has started, and the player lets them in by agreeing.
+        latecomers: The computers for which the lobby or the descriptor has no room. They join the
+            table once it has started, and the player lets them in by agreeing.
         phones: The phones that the player lets in by agreeing.
         barred: The devices that this player has approved, but that other players who would start
             the table have removed.
@@ -261,10 +261,12 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def has_lost_computer(self) -> bool:
         """True if this node hosts a new table, and a computer of its player's click has left.
 
-        The player may not want to start without it.
+        The player may not want to start without it, or has just declined a latecomer.
         """
-        linked, shown = {*self.peers, self.identity}, self.required_click.screen.computers
-        return self.fixed_host == self.identity and any(c.identity not in linked for c in shown)
+        if self.fixed_host != self.identity:
+            return False
+        here = {computer.identity for computer in self.present.all_computers}
+        return any(each.identity not in here for each in self.required_click.screen.all_computers)
 
     @property
     def has_other_terms(self) -> bool:
@@ -300,8 +302,16 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return sorted(ranked[:MEMBERS_MAX], key=by_key), sorted(ranked[MEMBERS_MAX:], key=by_key)
 
     def seating(self, screen: Screen, computers: Iterable[Computer]) -> Screen:
-        """Return `screen` with `computers` as its founders and latecomers, without addresses."""
-        founders, latecomers = self.split(replace(each, addresses=()) for each in computers)
+        """Return `screen` with `computers` as its founders and latecomers, without addresses.
+
+        The host of a new table has given the seats away already, so its latecomers get none here.
+        """
+        kept = [replace(each, addresses=()) for each in computers]
+        if self.fixed_host:
+            founders, _ = self.split(each for each in kept if each not in screen.latecomers)
+            latecomers = [each for each in kept if each in screen.latecomers]
+        else:
+            founders, latecomers = self.split(kept)
         return replace(screen, computers=tuple(founders), latecomers=tuple(latecomers))
 
     @property
@@ -549,6 +559,7 @@ def hosted_lobby(facts: Facts, host: HostFacts, click: Click | None) -> Lobby:
     present = Screen(
         terms=host.terms,
         computers=(own, *(peer.sender for peer in peers.values())),
+        latecomers=tuple(Computer(member.as_founder()) for member in host.latecomers),
         phones=tuple(entry for entry in asked if entry.guest),
     )
     people = (own.member.nickname, *(entry.name for entry in asked))
@@ -566,8 +577,10 @@ def joined_lobby(facts: Facts, joiner: JoinerFacts, click: Click | None) -> Lobb
     for hosted in peers[host].hosted if peers else ():
         devices = [*(Entry.of(computer.member) for computer in hosted.computers), *hosted.phones]
         identities = (computer.identity for computer in hosted.computers)
+        waiting = (Computer(member.as_founder()) for member in joiner.latecomers)
         present = Screen(
             terms=hosted.terms, computers=hosted.computers,
+            latecomers=without_doubles(waiting, (*devices, Entry.of(facts.own.member))),
             barred=_entries_among(facts.roster.entries, hosted.barred),
             stacks=tuple(zip(identities, hosted.stacks, strict=True)),
         )  # fmt: skip
@@ -575,6 +588,22 @@ def joined_lobby(facts: Facts, joiner: JoinerFacts, click: Click | None) -> Lobb
         facts=facts, click=click, peers=peers, present=present, fixed_host=host,
         closing_stacks=joiner.closing_stacks, devices=devices,
     )  # fmt: skip
+
+
+def without_doubles(
+    latecomers: Iterable[Computer], seated: Iterable[Entry]
+) -> tuple[Computer, ...]:
+    """Return the latecomers that share no key or name with a seated device or an earlier one.
+
+    A screen has only names, and approving a computer replaces its namesake on the roster.
+    """
+    taken, kept = list(seated), []
+    for computer in latecomers:
+        entry = Entry.of(computer.member)
+        if not any(each.identity == entry.identity or each.has_name(entry.name) for each in taken):
+            taken.append(entry)
+            kept.append(computer)
+    return tuple(kept)
 
 
 def has_founded_without(presence: Presence, identity: bytes) -> bool:

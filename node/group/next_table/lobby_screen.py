@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from node.game.params import GUESTS_MAX
 from node.group.next_table.facts import HostFacts
-from node.group.next_table.lobby import Lobby, Screen
+from node.group.next_table.lobby import Lobby, Screen, without_doubles
 from node.group.presence import Computer, LobbyDescription
 from node.group.roster import Entry, stranger_note
 from node.replica.names import name_key
@@ -34,7 +34,8 @@ def show_lobby(lobby: Lobby, *, has_signed: bool) -> tuple[Screen, Agreement]:
     is_late = since_ms is not None and lobby.facts.now_ms >= since_ms + GRACE_MS
     screen, differences = _screen(lobby, is_due=is_late or bool(lobby.fixed_host))
     # A device that arrives after the click is not marked, unless another click is due.
-    new = click.screen.new if click and not differences else _new_devices(lobby, screen)
+    has_changed = bool(differences) or _has_further_latecomers(lobby, screen)
+    new = click.screen.new if click and not has_changed else _new_devices(lobby, screen)
     screen = replace(screen, new=new)
     listed = () if click is None else click.listed.values()
     names = {c.identity: c.member.nickname for c in (*listed, *screen.computers)}
@@ -46,7 +47,7 @@ def show_lobby(lobby: Lobby, *, has_signed: bool) -> tuple[Screen, Agreement]:
     )
     left_out = () if click is None else click.consent.left_out
     # A click that leaves out the same people again would change nothing.
-    is_open = bool(without.difference(left_out) if without else differences)
+    is_open = bool(without.difference(left_out)) if without else has_changed
 
     def named(keys: Iterable[bytes]) -> tuple[str, ...]:
         return tuple(sorted(names[key] for key in keys if key in names))
@@ -94,18 +95,20 @@ def _screen(lobby: Lobby, *, is_due: bool) -> tuple[Screen, list[Text]]:
             for slot, member in enumerate(draft.members)
         ]
         stacks = zip((member.identity for member in draft.members), draft.stacks, strict=True)
-        latecomers = lobby.required_click.screen.latecomers
+        latecomers = (present if lobby.fixed_host else lobby.required_click.screen).latecomers
+        wanted = (each for each in latecomers if not roster.is_removed(each.identity))
         return Screen(
             terms=lobby.required_click.terms,
             computers=tuple(sorted(founders, key=lambda computer: computer.identity)),
-            latecomers=tuple(each for each in latecomers if each.member not in draft.members),
+            latecomers=without_doubles(wanted, map(Entry.of, draft.members)),
             barred=lobby.entries_among(params.barred), stacks=tuple(stacks),
             shows_draft=True, phones=present.phones, other_table=present.other_table,
             is_game_over=present.is_game_over,
         ), differences  # fmt: skip
-    computers = {computer.identity: computer for computer in present.computers}
+    if click is not None and lobby.fixed_host == lobby.identity:  # Start has fixed the list.
+        present = replace(present, computers=(), latecomers=click.screen.latecomers)
+    computers = {computer.identity: computer for computer in present.all_computers}
     if click is not None and lobby.fixed_host in {b"", lobby.identity}:
-        computers = {} if lobby.fixed_host else computers
         computers = {key: c for key, c in computers.items() if key not in click.consent.left_out}
         computers |= click.listed
     kept = [c for key, c in computers.items() if not roster.is_removed(key)]
@@ -113,6 +116,17 @@ def _screen(lobby: Lobby, *, is_due: bool) -> tuple[Screen, list[Text]]:
     removed = {removed for peer in peers for removed in peer.removed}
     barred = dict.fromkeys((*present.barred, *lobby.entries_among(removed)))
     return lobby.seating(replace(present, barred=tuple(barred)), kept), []
+
+
+def _has_further_latecomers(lobby: Lobby, screen: Screen) -> bool:
+    """Return True if a new table's lobby has latecomers that only another click would approve.
+
+    The table does not wait for that click.
+    """
+    if lobby.click is None or not lobby.fixed_host:
+        return False
+    further = {*screen.latecomers}.difference(lobby.click.screen.latecomers)
+    return not all(lobby.facts.roster.knows(Entry.of(each.member)) for each in further)
 
 
 def _new_devices(lobby: Lobby, screen: Screen) -> tuple[Entry, ...]:

@@ -9,6 +9,7 @@ import trio
 from msgspec.structs import replace
 
 from node.errors import OperatorError
+from node.group.admission.policy import verified_applicant
 from node.group.admission.refusals import LOBBY_FULL_CODE
 from node.group.copy_warnings import COPY_FOUND
 from node.group.driver import Driver
@@ -45,7 +46,7 @@ from node.network.broker_links import open_rendezvous, watch_outage
 from node.network.interfaces import announced_addresses, reserve_port
 from node.network.invite import Invite
 from node.network.invite_dialing import dial_inviter
-from node.replica.genesis import RULES_VERSION, Descriptor, chain_id_of
+from node.replica.genesis import RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
 from node.results.stored_games import hides_address, latest_game, list_games
 from node.storage import keystore
 from node.storage.config import load_internet
@@ -134,8 +135,13 @@ class Joiner:
             if problem := validate_terms(lobby.terms):
                 raise OperatorError(f"cannot play with these rules: {problem}")
             self._shown_terms = lobby.terms
-        stacks = group.results.closing_stacks(group.id)
-        return JoinerFacts(inviter=self._invite.host, closing_stacks=stacks)
+        forwarded = host.requests if host and host.hosted else ()
+        applicants = (verified_applicant(r.envelope, lobby_id_of(group.id)) for r in forwarded)
+        return JoinerFacts(
+            inviter=self._invite.host,
+            latecomers=[each for each in applicants if not (isinstance(each, str) or each.guest)],
+            closing_stacks=group.results.closing_stacks(group.id),
+        )
 
     def show(self, now: Situation) -> None:
         """Show the host's lobby, or what the node waits for. That stays once it has a table."""

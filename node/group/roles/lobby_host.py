@@ -48,7 +48,7 @@ from node.storage.keystore import credentials_of
 from node.storage.stored_lobby import StoredLobby, last_table_id, save_lobby
 from node.storage.table_file import Table
 from node.texts import Text
-from node.views.lobby import LobbyPlayer, LobbyView
+from node.views.lobby import WAITS_FOR_START, LobbyPlayer, LobbyView
 from transport.base import Address
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import LinkListener
@@ -176,6 +176,7 @@ class LobbyHost:
         return HostFacts(
             terms=Terms(plan.name, plan.params, int(plan.keeps_stacks)), seats=plan.seats,
             applicants=[request.applicant for request in self._arrivals],
+            latecomers=[request.applicant for request in self._group.admission.latecomers(facts)],
             closing_stacks=facts.closing_stacks,
         )  # fmt: skip
 
@@ -190,16 +191,16 @@ class LobbyHost:
             LobbyPlayer(view.name, "phone" if view.guest else "computer", view.id, view.note)
             for view in arrivals
         )
+        latecomers = (
+            LobbyPlayer(request.applicant.nickname, "computer", request.id, WAITS_FOR_START)
+            for request in group.admission.latecomers(facts)
+        )
         bluetooth_warning = hosting_warning() if group.player.bluetooth else ""
-        agreement = now.agreement
-        if names := tuple(each.applicant.nickname for each in group.admission.latecomers(facts)):
-            note = Text("note_waiting_for_start", {"names": names})
-            agreement = replace(agreement, notes=(*agreement.notes, note))
         lobby = LobbyView(
             table=self._plan.name, params=self._plan.params, seats=self._plan.seats,
             keeps_stacks=self._plan.keeps_stacks,
-            players=(LobbyPlayer(self.own.member.nickname, "computer"), *players),
-            agreement=agreement, invite=group.link, removed_names=group.roster.removed_names,
+            players=(LobbyPlayer(self.own.member.nickname, "computer"), *players, *latecomers),
+            agreement=now.agreement, invite=group.link, removed_names=group.roster.removed_names,
             requests=tuple(group.admission.view(facts, request) for request in self._uninvited),
             addresses=requests.addresses(), asks_for_hall=requests.asks_for_hall(),
             warning=self._relay_warning or requests.version_text or bluetooth_warning,

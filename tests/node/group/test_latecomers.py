@@ -3,18 +3,24 @@
 The tests of a next table lower the limit on founders to four.
 """
 
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 import trio
 from msgspec.structs import replace
 
-from node.control.requests import AgreeToLobby, NextGame
+from node.control.requests import AgreeToLobby, DecideRequest, NextGame, StartGame
 from node.game.operations import PlaceBet, Sit
 from node.game.params import JoinRule, encode_params
+from node.group.presence import SignedRequest
+from node.group.roster import Entry
 from node.lifecycle.node import Joining, NodeOptions
+from node.replica.genesis import Join, lobby_id_of
 from node.replica.membership import EndGame
+from node.storage.table_file import member_of, sign_join
 from node.texts import Text
+from node.views.lobby import WAITS_FOR_START, LobbyView
 from node.views.table import TableView
 from tests.node.group.groups import (
     PARAMS,
@@ -28,6 +34,8 @@ from tests.node.group.groups import (
     together,
     until_playing,
 )
+from tests.node.group.hostile_hosts import GROUP, hostile_host
+from tests.node.group.lobbies import KEYS
 
 pytestmark = pytest.mark.slow
 
@@ -52,18 +60,109 @@ async def full_lobby(group: Party) -> list[Player]:
     return [ann, bob, await waiting_for_start(group, "Cy", link)]
 
 
-async def test_computer_that_finds_the_lobby_full_gets_a_seat_after_the_start(
+def naming(*names: str) -> Callable[[LobbyView], bool]:
+    return lambda lobby: Text("note_latecomers", {"names": names}) in lobby.agreement.notes
+
+
+def approved_by(player: Player) -> set[str]:
+    assert player.node.group is not None
+    return {entry.name for entry in player.node.group.roster.entries}
+
+
+@pytest.fixture
+def two_founders(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Let a lobby with two seats wait for Start, as one with the most seats does."""
+    monkeypatch.setattr("node.group.autopilot.autopilot.MEMBERS_MAX", 2)
+
+
+@pytest.mark.usefixtures("two_founders")
+async def test_ready_and_start_approve_those_who_wait_and_were_shown(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob, cy = await full_lobby(group)
+        shown = [(await each.lobby(naming("Cy"))).agreement for each in (ann, bob)]
+        assert Text("note_strangers", {"names": ("Ann", "Cy")}) in shown[1].notes
+        await waiting_for_start(group, "Di", (await ann.lobby()).invite)
+        await bob.lobby(naming("Cy", "Di"))
+        await bob.control.call(AgreeToLobby(shown[1].shown))
+        await ann.control.call(StartGame(shown[0].shown))
+        await together(ann, bob, cy)
+        assert (approved_by(ann), approved_by(bob)) == ({"Bob", "Cy"}, {"Ann", "Cy"})
+        view = await bob.view(lambda view: view.join_requests)
+        assert [(each.name, each.approvals) for each in view.join_requests] == [("Di", 0)]
+
+
+@pytest.mark.usefixtures("two_founders")
+async def test_player_who_was_ready_early_can_approve_further_latecomers(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob, cy = await full_lobby(group)
+        await bob.control.call(AgreeToLobby((await bob.lobby(naming("Cy"))).agreement.shown))
+        di = await waiting_for_start(group, "Di", (await ann.lobby()).invite)
+        agreement = (await bob.lobby(naming("Cy", "Di"))).agreement
+        assert agreement.must_confirm
+        await bob.control.call(AgreeToLobby(agreement.shown))
+        assert not (await bob.lobby()).agreement.must_confirm
+        await ann.control.call(StartGame((await ann.lobby(naming("Cy", "Di"))).agreement.shown))
+        await together(ann, bob, cy, di)
+
+
+@pytest.mark.usefixtures("two_founders")
+async def test_host_who_declines_a_latecomer_after_start_does_not_approve_it(
     tmp_path: Path,
 ) -> None:
     async with party(tmp_path) as group:
         ann, bob, cy = await full_lobby(group)
-        note = Text("note_waiting_for_start", {"names": ("Cy",)})
-        lobby = await ann.lobby(lambda lobby: note in lobby.agreement.notes)
-        assert lobby.agreement.computers == ("Ann", "Bob")
-        await bob.control.call(AgreeToLobby((await bob.lobby()).agreement.shown))
-        for player in (ann, bob):
-            await player.approve("Cy")
+        lobby = await ann.lobby(naming("Cy"))
+        assert (lobby.players[-1].name, lobby.players[-1].note) == ("Cy", WAITS_FOR_START)
+        await ann.control.call(StartGame(lobby.agreement.shown))
+        await ann.control.call(DecideRequest(lobby.players[-1].request, "decline"))
+        assert "Ann" in await cy.error()
+        assert not (await ann.lobby()).agreement.has_agreed
+        await start(ann, bob)
+        assert approved_by(ann) == {"Bob"}
+
+
+@pytest.mark.usefixtures("two_founders")
+async def test_leaving_a_founder_out_of_a_first_table_seats_no_latecomer(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, _, cy = await full_lobby(group)
+        shown = (await ann.lobby(naming("Cy"))).agreement.shown
+        await ann.control.call(StartGame(shown, ("Bob",)))
+        await together(ann, cy)
+        assert len(table_of(ann).runtime.table.descriptor.members) == 1
+
+
+async def test_click_that_nobody_has_seen_approves_no_latecomer(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, bob, cy = await full_lobby(group)  # The host's node has pressed Start by itself.
+        await bob.control.call(AgreeToLobby((await bob.lobby(naming("Cy"))).agreement.shown))
+        await ann.view(lambda view: any(each.approvals for each in view.join_requests))
+        assert approved_by(ann) == {"Bob"}
+        await ann.approve("Cy")
         await together(ann, bob, cy)
+
+
+async def test_host_cannot_forward_a_forgery_a_phone_or_a_double_as_a_latecomer(
+    tmp_path: Path,
+) -> None:
+    def request(number: int, name: str, guest: int = 0, group: bytes = GROUP) -> SignedRequest:
+        join = Join(member_of(KEYS[number], name), guest)
+        return SignedRequest(sign_join(KEYS[number], lobby_id_of(group), join))
+
+    requests = (
+        request(1, "Cy"), request(2, "CY"), request(1, "Cyrus"), request(3, "Bob"),
+        request(0, "Malory"), request(4, "Di", guest=1), request(5, "Ed", group=bytes(16)),
+    )  # fmt: skip
+    async with hostile_host(tmp_path) as host:
+        await host.accept()
+        await host.wait_until_handled(requests=requests)
+        assert naming("Cy")(await host.bob.lobby())
+        await host.peer.hear(lambda presence: presence.consent)
+        click = (await host.bob.node.driver()).situation.click  # His node clicks by itself.
+        assert click is not None
+        assert (click.screen.latecomers, click.screen.new) == (
+            (),
+            (Entry.of(host.peer.own.member),),
+        )
 
 
 async def test_free_seat_goes_to_the_computer_that_has_waited_longest(tmp_path: Path) -> None:

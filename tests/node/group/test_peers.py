@@ -20,8 +20,10 @@ from node.group.presence import (
     PRESENCE_BYTES_MAX,
     Answer,
     Computer,
+    LobbyDescription,
     Presence,
     SignedRequest,
+    Terms,
     presence_frame,
 )
 from node.network.address_book import AddressEntry
@@ -195,6 +197,16 @@ INVALID_FRAMES = {
     "invalid address": presence_frame(Presence(replace(ANN, addresses=("nowhere",)))),
     "member list that nobody asked for": presence_frame(LARGE),
 }
+
+
+async def test_host_that_forwards_requests_has_not_asked_for_a_member_list() -> None:
+    lobby = LobbyDescription(Terms("Friday", b""), 2, (BOB,), (0,), ("Bob",))
+    async with open_links() as links:
+        ann, peer = await links.connect()
+        peer.outgoing.set(Presence(BOB, hosted=(lobby,), requests=(SignedRequest(b""),)))
+        await ann.link.send([presence_frame(LARGE)])
+        await ann.closed.wait()
+        assert peer.presence is None
 
 
 @pytest.mark.parametrize("case", INVALID_FRAMES)
