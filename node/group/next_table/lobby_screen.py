@@ -38,7 +38,7 @@ def show_lobby(lobby: Lobby, *, has_signed: bool) -> tuple[Screen, Agreement]:
     new = click.screen.new if click and not has_changed else _new_devices(lobby, screen)
     screen = replace(screen, new=new)
     listed = () if click is None else click.listed.values()
-    names = {c.identity: c.member.nickname for c in (*listed, *screen.computers)}
+    names = {c.identity: c.member.nickname for c in (*listed, *screen.all_computers)}
     disputes = _disputes(lobby, screen)
     disputed = {key for pair in disputes for key in pair} - {own}
     without = {key for by, key in disputes if (key, by) not in disputes} - {own}
@@ -151,7 +151,7 @@ def _disputes(lobby: Lobby, screen: Screen) -> dict[tuple[bytes, bytes], Text]:
     Only refusals by the computers on `screen` count. The keys are the identity keys of the
     refusing computer and of the refused one.
     """
-    names = {computer.identity: computer.member.nickname for computer in screen.computers}
+    names = {computer.identity: computer.member.nickname for computer in screen.all_computers}
     disputes = {}
     for by, peer in lobby.peers.items():
         if by not in names:

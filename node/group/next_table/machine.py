@@ -136,12 +136,12 @@ class NextTable:
                 return Change(Agreed(self._click(now, agree)), agree.reason)
             case Agreed() | Syncing() | Signed(), Cancel(reason):
                 return Change(Stopped(), reason)
-            case Agreed(click), None if agreed := now.agreed_offer:
-                return Change(Joining(agreed, now_ms + JOIN_MS, click), Reason.FOUNDED_BY_OTHERS)
             case Agreed(click) | Syncing(click) | Signed(click), None if (
                 withdrawn := now.withdrawal_reason(click)
             ):
                 return Change(Stopped(), withdrawn)
+            case Agreed(click), None if agreed := now.agreed_offer:
+                return Change(Joining(agreed, now_ms + JOIN_MS, click), Reason.FOUNDED_BY_OTHERS)
 
             # The signature of a move that has failed (PROTOCOL 15.6). The same click would lead to
             # the same draft, which is void by then.

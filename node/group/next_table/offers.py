@@ -140,7 +140,7 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
         gone_ahead = {
             identity: (computer, heard_ms)
             for identity, (computer, heard_ms) in self.gone_ahead.items()
-            if facts.now_ms < heard_ms + GONE_AHEAD_MS
+            if facts.now_ms < heard_ms + GONE_AHEAD_MS and facts.known_name(identity)
         }
         for identity, presence in facts.table.present.items():
             if has_founded_without(presence, facts.own.identity):

@@ -1,11 +1,12 @@
 """A state together with the facts of one step, and everything that follows from the two."""
 
+from collections import Counter
 from functools import cached_property
 
 import msgspec
 from msgspec.structs import replace
 
-from consensus.protocol.validators import quorum
+from consensus.protocol.validators import faults_tolerated, quorum
 from node.group.next_table.branches import Branch
 from node.group.next_table.facts import Facts, HostFacts, JoinerFacts, TableFacts
 from node.group.next_table.lobby import Click, Lobby, Screen, hosted_lobby, joined_lobby
@@ -183,8 +184,10 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Return True if a click on Continue should give way to the offer of another table.
 
         It should if the player would play alone, or if a computer of the click has already
-        continued without this node.
+        continued without this node. A latecomer has agreed to that.
         """
+        if self._covered_offers:
+            return False
         if click.is_alone and click.terms == self.facts.table.terms and self.offers.open:
             return True
         awaited = {computer.identity for computer in click.screen.computers}
@@ -298,21 +301,37 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             self.facts, self.own_branch, self.signatures, self.memory, has_company=self.has_company
         )
 
-    @property
-    def agreed_offer(self) -> Offer | None:
-        """The offer of the table that the player has agreed to join as a latecomer, or None.
+    @cached_property
+    def _covered_offers(self) -> list[Offer]:
+        """The founders' offers of a table that the player has agreed to join as a latecomer.
 
         An offer that discards rolls or confirms a result needs a click of its own.
         """
         if not self.offers.open or self.click is None or not self.click.screen.latecomers:
-            return None
+            return []
         tables = {each.branch.chain_id: each.branch for each in self.facts.table.other_tables}
-        for offer in self.offers.open:
+        founders, covered = {computer.identity for computer in self.click.screen.computers}, []
+        for offer in (offer for offer in self.offers.open if offer.inviter in founders):
             table = tables[offer.chain_id].descriptor
             is_next = all(o.chain_id == self.own_branch.chain_id for o in table.origins[-1:])
             has_news = offer.view.discards or offer.view.is_finished or offer.result
             if is_next and not has_news and self.lobby.covers_as_latecomer(table):
-                return None if self.lapse_reason(offer) else offer
+                covered.append(offer)
+        return covered
+
+    @property
+    def agreed_offer(self) -> Offer | None:
+        """The offer that a latecomer accepts without a further click, or None.
+
+        So many founders must offer the table that one of them is honest. The latecomer's nonce is
+        not in the descriptor, so a cheater could show an old table, or one that it has withheld
+        from the other founders.
+        """
+        offered_by = Counter(offer.chain_id for offer in self._covered_offers)
+        for offer in self._covered_offers:
+            cheaters = faults_tolerated(len(self.lobby.required_click.screen.computers))
+            if offered_by[offer.chain_id] > cheaters and not self.lapse_reason(offer):
+                return offer
         return None
 
     def lapse_reason(self, chosen: Offer) -> Reason | None:
