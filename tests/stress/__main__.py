@@ -2,6 +2,7 @@
 
 import json
 import multiprocessing
+import os
 import shutil
 import sys
 import tempfile
@@ -9,6 +10,7 @@ import time
 from collections import Counter
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
+from functools import partial
 from itertools import islice
 from pathlib import Path
 
@@ -17,12 +19,16 @@ import msgspec
 import trio
 
 from netsim.checkers.invariants import InvariantViolationError
+from node.network import upnp
+from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from node.system import IS_LINUX, count_cores, use_utf8_streams
 from tests.consensus import twins
+from tests.harness.simulated_os import run_simulated
 from tests.stress.catch_up import BLOCKS, CatchUpRun
 from tests.stress.continue_crashes import run_continue_sweeps
 from tests.stress.crash_points import run_play_sweeps
 from tests.stress.crash_recovery import FLIPS, plan_faults, run_round
+from tests.stress.evening import play_evening
 from tests.stress.flood import FLOOD_MIB_MAX, FloodRun
 from tests.stress.groups import GroupRun
 from tests.stress.lids import SERIES
@@ -217,6 +223,18 @@ def groups(seeds: int, first: int) -> None:
     click.echo(f"no violation: {_format_counts(totals)}")
 
 
+@stress.command("evening")
+@click.option("--seed", type=int, default=0, show_default=True, help="Seed of the simulation.")
+def evening(seed: int) -> None:
+    """Take 24 programs through Play again and Continue.
+
+    They start from a full lobby. All must get to each table with their stacks, by one click each.
+    """
+    os.environ[upnp.DISABLE_VARIABLE] = os.environ[NO_PUBLIC_SERVERS_VARIABLE] = "1"
+    with tempfile.TemporaryDirectory(prefix="evening-") as root, _exit_on_failure(f"seed {seed}"):
+        run_simulated(partial(play_evening, Path(root), click.echo), str(seed))
+
+
 @stress.command("lids")
 @click.option("--only", type=click.Choice([*SERIES]), multiple=True, metavar="SERIES",
               help="Run only this series, such as roll-lid-3 (repeatable).")  # fmt: skip
@@ -293,7 +311,8 @@ def _exit_on_failure(
 def _require_linux() -> None:
     if not IS_LINUX:
         raise click.UsageError(
-            "this stress test needs Linux; catch-up, groups, lids, stopping and twins do not"
+            "this stress test needs Linux; catch-up, evening, groups, lids, stopping and twins "
+            "do not"
         )
 
 
