@@ -218,3 +218,8 @@ def start_together(host: App, *others: App) -> str:
     for app in others:
         app.wait_for_stage("table")
     return link
+
+
+def phone_link(state: State) -> str:
+    """Return the link for phones in the app's lobby, with the loopback address."""
+    return re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", state["lobby"]["link"], count=1)

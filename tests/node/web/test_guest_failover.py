@@ -201,7 +201,7 @@ def test_new_phone_gets_its_seat_and_stack_after_one_approval_even_at_a_locked_t
     expect(phone.locator("#lobby")).to_contain_text("Waiting for the table to restore your seat.")
     host = visit(own_party.host)
     host.get_by_role("button", name="Restore seat").click()
-    question = host.get_by_role("alertdialog", name="chips to the new device?")
+    question = host.get_by_role("alertdialog", name="seat to the new device?")
     question.get_by_role("button", name="Move seat").click()
     expect(lost.locator("#headline")).to_contain_text("moved to another device")
     expect(phone.locator("#players .me")).to_contain_text("You")

@@ -200,7 +200,7 @@ GRAMMAR_JS = """async (tag) => {
   const { formatList, ordinal, signed } = await import("/lib/format.js");
   await useLanguage(tag);
   const texts = [
-    ...[1, 12000].map((count) => t("plain.takeBack.stake", { count })),
+    ...[1, 12000].map((count) => t("results.rollCount", { count })),
     ...[12, 22].map(ordinal),
     formatList(["Ana", "Ben", "Inés"]),
     signed(-12345),
@@ -209,10 +209,10 @@ GRAMMAR_JS = """async (tag) => {
   return texts;
 }"""
 GRAMMAR = {
-    "en": ["1 chip", "12,000 chips", "12th", "22nd", "Ana, Ben and Inés", "−12,345"],
-    "de": ["1 Chip", "12.000 Chips", "12.", "22.", "Ana, Ben und Inés", "−12.345"],
-    "es": ["1 ficha", "12.000 fichas", "12.º", "22.º", "Ana, Ben e Inés", "−12.345"],
-    "ja": ["1枚", "12,000枚", "12位", "22位", "Ana、Ben、Inés", "−12,345"],
+    "en": ["1 roll", "12,000 rolls", "12th", "22nd", "Ana, Ben and Inés", "−12,345"],
+    "de": ["1 Wurf", "12.000 Würfe", "12.", "22.", "Ana, Ben und Inés", "−12.345"],
+    "es": ["1 tirada", "12.000 tiradas", "12.º", "22.º", "Ana, Ben e Inés", "−12.345"],
+    "ja": ["1投", "12,000投", "12位", "22位", "Ana、Ben、Inés", "−12,345"],
 }
 
 

@@ -13,13 +13,13 @@ from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import make_rules
 from node.web.state.feed import game_page_state
 from tests.node import view_fixtures
+from tests.node.web.animations import PAUSE_JS, finish_landing
 from tests.node.web.conftest import UNTIMED, Visit, single_node_table, start_guest_server
 from tests.node.web.layout import PHONE, SIZES, WIDE
 from tests.node.web.phones import TAPS_MAX, sit_down
 from tests.node.web.readers import Reader
 from tests.node.web.staged_matches import FINALE, LAST_HAND, OPENING, RULES, TARGET, match
 from tests.node.web.staged_tables import FULL_TABLE, Open, player, send, send_event, show
-from tests.node.web.test_roll import PAUSE_JS, finish_landing
 
 __all__ = ["show"]
 

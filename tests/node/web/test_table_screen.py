@@ -14,7 +14,7 @@ from node.web.state.feed import game_page_state
 from tests.node.processes import UNTIMED_RULES
 from tests.node.view_fixtures import RULES
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import App, State, roll_once
+from tests.node.web.apps import App, phone_link, roll_once
 from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.layout import SIZES, WIDE
 from tests.node.web.pages import shows
@@ -26,10 +26,6 @@ from tests.node.web.staged_tables import Open, send_event, show
 __all__ = ["show"]
 
 pytestmark = pytest.mark.extended
-
-
-def phone_link(state: State) -> str:
-    return re.sub(r"//.*?:(\d+)/", r"//127.0.0.1:\1/", state["lobby"]["link"], count=1)
 
 
 def test_table_screen_runs_the_game_and_is_in_no_result(

@@ -6,11 +6,10 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from tests.node.processes import UNTIMED_RULES, wait_until
-from tests.node.web.apps import App
+from tests.node.web.apps import App, phone_link
 from tests.node.web.conftest import Visit
 from tests.node.web.pages import SET_HIDDEN_JS, shows
 from tests.node.web.phones import ask_for_seat, play_to_the_podium, wait_for_seat
-from tests.node.web.test_table_screen import phone_link
 
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
