@@ -17,6 +17,7 @@ from tests.e2e.rooms import CLICKS_MAX, Player, Room, downloaded_csv, join_from_
 from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.processes import UNTIMED_RULES, wait_until
 from tests.node.web.apps import App
+from tests.node.web.playing import throw_first_dice
 
 __all__ = ["room"]
 
@@ -74,12 +75,7 @@ def play_one_roll(players: Sequence[Player]) -> None:
     for player in players:
         if player is not shooter:
             player.press("Done betting")
-    # The page does not show whether the dice are ready, and only then asks for another tap.
-    outcome = shooter.page.locator("#history button, .toast.show:has-text('roll again')")
-    while not shooter.page.locator("#history button").count():
-        shooter.press("Roll the dice.*Everyone is ready")
-        outcome.first.wait_for()
-        expect(shooter.page.locator(".toast.show", has_text="roll again")).to_have_count(0)
+    throw_first_dice(shooter.page, lambda: shooter.press("Roll the dice.*Everyone is ready"))
     for player in players:
         player.page.locator("#history button").first.wait_for()
 

@@ -36,6 +36,18 @@ def roll_once(page: Page, press: Press = Locator.click) -> None:
     expect(primary).not_to_contain_text("Rolling")  # The payouts follow the dice.
 
 
+def throw_first_dice(page: Page, press_roll: Callable[[], None]) -> None:
+    """Call `press_roll` for the table's first roll, and again if the page asks for another tap.
+
+    The page does not show whether the dice are ready, and it asks only if they were not.
+    """
+    outcome = page.locator("#history button, .toast.show:has-text('roll again')")
+    while not page.locator("#history button").count():
+        press_roll()
+        outcome.first.wait_for(state="attached")  # A match on a phone hides the history.
+        expect(page.locator(".toast.show", has_text="roll again")).to_have_count(0)
+
+
 def sit(page: Page) -> None:
     primary = page.locator("#primary")
     if "Sit down" in primary.inner_text():

@@ -15,6 +15,7 @@ from tests.harness.unattended import NO_COUNTDOWN, Cluster
 from tests.node.clusters import call, wait_for_votes
 from tests.node.processes import UNTIMED_OPTIONS, wait_until
 from tests.node.web.phones import ask_for_seat, remote, wait_for_seat
+from tests.node.web.playing import throw_first_dice
 from transport.base import parse_address
 
 __all__ = ["remote"]
@@ -58,7 +59,7 @@ def test_page_plays_on_without_its_node_and_the_address_works_without_a_quorum(
         wait_until(lambda: "nodes/node4 is DOWN" in balancer.log.read_text())
         expect(remote.locator("#primary")).to_contain_text("Tap a card")
         remote.locator("button.offer-card").first.click()
-        remote.get_by_role("button", name="Roll the dice").click()
+        throw_first_dice(remote, remote.get_by_role("button", name="Roll the dice").click)
         rolls = remote.locator("#history li")
         expect(rolls.last).to_have_attribute("title", "Rolled by the house", timeout=TIMEOUT_MS)
         expect(remote.locator("#history .verified")).to_have_count(0)

@@ -225,7 +225,7 @@ def test_proxy_that_passed_a_forged_address_is_not_believed_after_a_restart(
         assert "passes no client address" in finding(anna)
     anna.kill()
     anna.start()
-    link = anna.open_lobby()["lobby"]["link"]
+    link = anna.wait_for_stage("lobby")["lobby"]["link"]
     with nginx_proxy(authority, address, guest_port(anna.data_dir), forging), ExitStack() as stack:
         for name in "Gus", "Mal":
             phone = stack.enter_context(browser.new_context(ignore_https_errors=True)).new_page()
