@@ -25,7 +25,7 @@ from transport.base import Address
 
 SERVER_FIXTURES = frozenset({"authority", "coturn"})
 """A test that uses one of these, directly or through another fixture, needs the servers."""
-HOW_TO = Path(__file__).parent.parent / "docs/how-to/play-over-the-internet.md"
+DOCS = Path(__file__).parent.parent / "docs"
 
 
 @contextmanager
@@ -34,9 +34,10 @@ def private_relay(authority: Authority, password: str) -> Iterator[Server]:
 
     Only the paths and the listening addresses differ from the guide.
     """
-    guide = HOW_TO.read_text("utf-8")
+    guide = (DOCS / "how-to/run-a-server.md").read_text("utf-8")
     assert f"mosquitto_passwd -c /etc/mosquitto/passwords {USER}" in guide
-    broker, proxy = re.findall(r"<<'EOF'\n(.*?)\nEOF", guide, re.DOTALL)
+    broker = (DOCS / "server/relay-mosquitto.conf").read_text("utf-8")
+    proxy = (DOCS / "server/relay-nginx.conf").read_text("utf-8")
     inner = free_address()
     broker = re.sub(r"/(etc|var/lib)/mosquitto/", "", broker).replace("8885", str(inner.port))
     with mosquitto_with(broker, inner, password):

@@ -459,7 +459,7 @@ class LinkListener:
                 errors.exceptions[0],
             )
         except* Exception:
-            # An error in one connection's handler must not stop the node (PROTOCOL 14).
+            # An error in one connection's handler must not stop the node.
             self._counters.faults[LinkFault.CRASHED] += 1
             log.exception(
                 "connection handler failed remote=%s via=%s", *split_remote(carrier.remote)

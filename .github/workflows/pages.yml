@@ -1,4 +1,4 @@
-# Publishes the page for phones (docs/how-to/publish-the-site.md). It runs only on request, because
+# Publishes the page for phones (docs/how-to/run-a-server.md). It runs only on request, because
 # guests trust this code with their keys.
 name: Publish the site
 on: workflow_dispatch

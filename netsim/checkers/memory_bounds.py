@@ -47,7 +47,7 @@ STATUS_REQUESTS_MAX = 256
 HASHES_MAX, BODIES_MAX = 100_000, 2 * 16
 """The most block hashes and block bodies that a node may hold while it fetches missing blocks.
 
-It may hold 16 bodies of the newest missing blocks, and 16 of the oldest (PROTOCOL 10).
+It may hold 16 bodies of the newest missing blocks, and 16 of the oldest.
 """
 STATES_SERVED = 2
 """The most snapshots that a node may keep for peers that catch up by state sync (PROTOCOL 10)."""

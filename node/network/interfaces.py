@@ -1,4 +1,4 @@
-"""Choose the IP addresses and the port at which other players reach this computer (PROTOCOL 14).
+"""Choose the IP addresses and the port at which other players reach this computer.
 
 The address with the default route is not simply preferred. With a VPN that address is not on the
 LAN, and a computer that is itself the hotspot has no default route.

@@ -1,4 +1,4 @@
-"""Entry types of a recording: the start of each run, followed by every input (PROTOCOL 9).
+"""Entry types of a recording: the start of each run, followed by every input.
 
 A run is a stretch of a recording that can be replayed on its own. A replica is deterministic, so
 its inputs and the results of its calls to the environment fully describe its behavior.

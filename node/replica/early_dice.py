@@ -2,6 +2,10 @@
 
 Players see these dice three message delays before the payouts. They are local to the node and are
 not stored: a restarted node reconstructs the same dice again.
+
+They equal the settled dice. The final closing block fixes the secrets, each commitment has only one
+result, and no epoch ends while a roll is pending. If the table stops first, the offline settlement
+verifies the same secrets (PROTOCOL 16.5).
 """
 
 from consensus.beacon.participant import Beacon

@@ -1,4 +1,4 @@
-"""Repeats the local player's approvals of motions in each new epoch (PROTOCOL 13.5).
+"""Repeats the local player's approvals of motions in each new epoch.
 
 An epoch starts without approvals. If the player had to give them again, a member could fend off its
 own removal by causing changes of epoch.

@@ -1,4 +1,4 @@
-"""Status of a replica, used to diagnose why a table has stalled (PROTOCOL 10)."""
+"""Status of a replica, used to diagnose why a table has stalled."""
 
 from collections.abc import Callable, Mapping, Sequence
 

@@ -1,4 +1,4 @@
-"""Write this node's result of its table to the result store (PROTOCOL 16.4).
+"""Write this node's result of its table to the result store.
 
 The result is written at start-up, after each roll or buy-in, every minute if it has changed, as
 soon as the table ends or stalls, and when the node stops. It follows the journal closely, because

@@ -1,4 +1,4 @@
-"""Explain what a table is waiting for, in messages for players and developers (PROTOCOL 10).
+"""Explain what a table is waiting for, in messages for players and developers.
 
 The diagnosis uses only one node's state, so it may differ from what other nodes see. Causes are
 checked in dependency order, where each one blocks the next, and the first that applies is reported.

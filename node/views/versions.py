@@ -1,4 +1,4 @@
-"""The notice that players use different versions of BitCraps (PROTOCOL 14)."""
+"""The notice that players use different versions of BitCraps."""
 
 from collections import Counter
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""Full nodes reach the Bluetooth targets in simulated time (PROTOCOL 14.4)."""
+"""Full nodes reach the Bluetooth targets in simulated time."""
 
 from pathlib import Path
 

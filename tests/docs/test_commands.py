@@ -8,6 +8,7 @@ simulator is followed by `tests/netsim/test_tutorial.py`, which runs whatever co
 import os
 import re
 import shlex
+import shutil
 import subprocess
 import sys
 import sysconfig
@@ -63,6 +64,37 @@ def follow_readme(reader: Reader) -> None:
     assert "the table finalized no block" in summary
 
     open_app(reader, "elena")
+    host_and_join(reader)
+
+    save_programs(reader, "README.md")
+    reader.start_script(".venv/bin/python four_nodes.py").read(r"The dice show \([1-6], [1-6]\)")
+
+
+def host_and_join(reader: Reader) -> None:
+    """Start a game from two terminals of one user."""
+    host = reader.start("fred", "bitcraps host")
+    host.read("Your name")
+    host.type("fred")
+    invite = host.read(r"bitcraps\d+:\S+(?=\s)")
+    shutil.rmtree(reader.directory / "ben")  # The recording has a player of that name.
+    joiner = reader.start("fred", "bitcraps join --data ben")
+    joiner.read("Your name")
+    joiner.type("ben")
+    joiner.read("Invite")
+    joiner.type(invite)
+    joiner.read("Type `ready`")
+    joiner.type("ready")
+    host.read("In the lobby: fred, ben")
+    host.type("start")
+    for terminal in (host, joiner):
+        terminal.read("type `sit`")
+
+
+def save_programs(reader: Reader, document: str) -> None:
+    """Save each Python program of a document under the name in its first line."""
+    text = DOCUMENTS[document].read_text("utf-8")
+    for name, source in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", text, re.DOTALL):
+        (reader.directory / name).write_text(source, "utf-8")
 
 
 def open_two_apps(reader: Reader) -> None:
@@ -137,9 +169,7 @@ def embed_a_node(reader: Reader) -> None:
     python, invites = ".venv/bin/python", r"bitcraps\d+:\S+(?=\s)"
     reader.start_script(f"{python} docs/examples/hundred_games.py").read("The nodes agree")
 
-    text = DOCUMENTS["embed-a-node.md"].read_text("utf-8")
-    for name, source in re.findall(r"```python\n# (\w+\.py)\n(.*?)```", text, re.DOTALL):
-        (reader.directory / name).write_text(source, "utf-8")
+    save_programs(reader, "embed-a-node.md")
     anna = reader.start_script(f"{python} anna.py")
     ben = reader.start_script(f"{python} ben.py INVITE", anna.read(invites))
     ben.read("Refused: .*500")
@@ -156,6 +186,7 @@ def embed_a_node(reader: Reader) -> None:
     watcher.read(r"Roll \d+: \([1-6], [1-6]\)")
 
     example = reader.start_script(f"{python} docs/examples/key_value.py")
+    text = DOCUMENTS["embed-a-node.md"].read_text("utf-8")
     for line in re.findall(r"```text\n(Node .*?)```", text, re.DOTALL)[0].splitlines():
         example.read(re.escape(line))
 
@@ -167,15 +198,15 @@ WALKTHROUGHS: dict[str, Callable[[Reader], None]] = {
     "play-with-friends.md": open_two_apps,
     "play-in-the-terminal.md": play_in_the_terminal,
 }
+AT_PROMPTS = ("README.md", "play-in-the-terminal.md")
+"""The documents whose reader answers a command's questions."""
 
 
 @pytest.mark.process
 @pytest.mark.parametrize(
     "name",
     [
-        pytest.param(
-            name, marks=[pytest.mark.posix("pseudo-terminals")] if "terminal" in name else []
-        )
+        pytest.param(name, marks=[pytest.mark.posix("pseudo-terminals")] * (name in AT_PROMPTS))
         for name in sorted(DOCUMENTS.keys() - {"first-simulation.md"})
     ],
 )

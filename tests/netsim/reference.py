@@ -190,7 +190,7 @@ def _faults() -> Iterator[str]:
         "in use. That tier also has the `host`: the node that runs the lobby, or at a table the "
         "one that will draft the next table. Its `decider` is the node of the latest of the "
         "`decisions`, and its `sender` that of the message at which the fault starts. "
-        "[Aim a fault](../how-to/aim-a-fault.md) has examples."
+        "[Aim a fault](../netsim.md#aim-a-fault) has examples."
     )
     yield "### Kinds of frame"
     names = ", ".join(f"`{name}`" for name in FRAME_KINDS)

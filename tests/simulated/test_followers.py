@@ -17,7 +17,7 @@ FOLLOWER, NEIGHBOR, GUEST = 4, 5, 6
 SYNC_MS = 300
 """Time for the answer to a request, and for fetching the block."""
 CATCH_UP_MS = (len(VALIDATORS) + 1) * FOLLOWER_REQUEST_MS + SYNC_MS
-"""The bound of PROTOCOL 8. It is far below the minute between the status requests of all nodes."""
+"""The time to ask every validator and one follower, far below the minute between other requests."""
 
 
 def idle_table() -> CrapsCluster:

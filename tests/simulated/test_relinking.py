@@ -1,4 +1,4 @@
-"""Members of a LAN table link again within seconds, however long the outage was (PROTOCOL 14)."""
+"""Members of a LAN table link again within seconds, however long the outage was."""
 
 from collections.abc import Callable
 

@@ -1,4 +1,4 @@
-"""Bridge between trio and the asyncio-based Bluetooth libraries (PROTOCOL 14.4).
+"""Bridge between trio and the asyncio-based Bluetooth libraries.
 
 Bluetooth connections run in a separate asyncio thread. The two threads exchange chunks through a
 bounded queue in each direction, so neither blocks on the other.

@@ -1,4 +1,4 @@
-"""Open the connection to a broker: name lookup, the system's proxy, TCP and TLS (PROTOCOL 14.6).
+"""Open the connection to a broker: name lookup, the system's proxy, TCP and TLS.
 
 This is the only code that uses a proxy. No message quotes a proxy's setting or its reply, because
 either may contain the password.

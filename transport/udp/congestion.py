@@ -1,4 +1,4 @@
-"""RTT estimation, congestion control and pacing for UDP streams (PROTOCOL 14.1).
+"""RTT estimation, congestion control and pacing for UDP streams.
 
 The main congestion signal is a rising round-trip time (RTT), which indicates a queue on the path.
 Packet loss alone is a weak signal, because a poor wireless link loses packets at any sending rate.

@@ -315,7 +315,7 @@ class DatagramStream(trio.abc.AsyncResource):
                     if self._is_closed:
                         self._reliable.read(trio.current_time())
         except Exception:
-            # No task awaits this one, and an error here must end only this stream (PROTOCOL 14).
+            # No task awaits this one, and an error here must end only this stream.
             log.exception("UDP stream failed remote=%s", Address(*self._remote[:2]))
         finally:
             self.abort()

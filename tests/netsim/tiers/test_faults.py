@@ -285,8 +285,8 @@ def test_fault_starts_at_the_counter_of_a_plugin(tier: str, tmp_path: Path) -> N
 
 
 def test_example_of_the_guide_crashes_a_node_and_passes() -> None:
-    guide = (Path(__file__).parents[3] / "docs/how-to/aim-a-fault.md").read_text("utf-8")
-    example = re.findall(r"```toml\n(.*?)```", guide, re.DOTALL)[0]
+    guide = (Path(__file__).parents[3] / "docs/netsim.md").read_text("utf-8")
+    [example] = re.findall(r'```toml\n(name = "aimed".*?)```', guide, re.DOTALL)
     outcome = api.simulate(api.parse_scenario(example), 1)
     assert (outcome.verdict, [each.kind for each in outcome.faults]) == ("ok", ["crash"])
 

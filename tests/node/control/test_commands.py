@@ -122,6 +122,12 @@ take $6 off of my 6        | 5: place 6 12, place 8 12    | down place 6 6
 take 5 chips from the field | 5: field 10, place 5 10     | down field 5
 take 6 off                 | 5: place 6 12, place 8 12    | off place 6
 down place 8 6             | 5: place 6 12, place 8 12    | down place 8 6
+12 each on the 6 and 8     | 5:                           | place 6 8 12
+across 26                  | 6:                           | place 4 5 9 10 5, place 8 6
+odds 4 20                  | 4: pass 10                   | odds 20
+hop sevens 15              | 0:                           | hop 1 6 5, hop 2 5 5, hop 3 4 5
+horn high yo 5             | 0:                           | aces 1, acedeuce 1, yo 2, boxcars 1
+turn the 6 on              | 0: place 6 12                | on place 6
 shoot the dice             | 0: pass 10                   | roll
 pass the dice              | 0: pass 10                   | decline
 """

@@ -1,4 +1,4 @@
-"""Computers find each other within 15 s after their addresses change (PROTOCOL 15.5)."""
+"""Computers find each other within 15 s after their addresses change."""
 
 from collections.abc import Sequence
 from functools import partial

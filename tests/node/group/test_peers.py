@@ -1,4 +1,4 @@
-"""The limits on the number, lifetime and traffic of group links (PROTOCOL 15.2)."""
+"""The limits on the number, lifetime and traffic of group links (PROTOCOL 14.5)."""
 
 import math
 

@@ -1,4 +1,4 @@
-"""A node gives out addresses at which it can be reached, on any kind of network (PROTOCOL 14)."""
+"""A node gives out addresses at which it can be reached, on any kind of network."""
 
 from pathlib import Path
 

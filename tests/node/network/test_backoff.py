@@ -1,4 +1,4 @@
-"""The retry policy of each path has the delays that the protocol states (PROTOCOL 14)."""
+"""The retry policy of each path has the intended delays."""
 
 from itertools import islice
 

@@ -1,4 +1,4 @@
-"""Bluetooth dial schedule: order, backoff and reserved connections (PROTOCOL 14.4)."""
+"""Bluetooth dial schedule: order, backoff and reserved connections."""
 
 import random
 from itertools import combinations

@@ -1,4 +1,4 @@
-"""A replica is deterministic, so its recording reproduces all its effects (PROTOCOL 9)."""
+"""A replica is deterministic, so its recording reproduces all its effects."""
 
 import pytest
 
