@@ -13,7 +13,7 @@ from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import Visit, play_one_roll
-from tests.node.web.layout import SMALL
+from tests.node.web.layout import PHONE, SMALL
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat
 from tests.node.web.playing import bet_on_field, place_first_bet
@@ -115,6 +115,14 @@ def test_winners_screen_tells_nothing_before_first_place_appears(show: Open) -> 
     assert not re.search("Anna|win|1st", page.locator("#results").aria_snapshot())
     page.clock.run_for(1_800)
     expect(page.locator(".victory .confetti")).to_be_visible()
+
+
+def test_podium_fits_a_phone_with_a_large_font(show: Open) -> None:
+    page = show_ending(show(ENDING), {"Anna": 5, "Ben": 9, "Carla": 1})
+    page.context.new_cdp_session(page).send("Page.setFontSizes", {"fontSizes": {"standard": 24}})
+    page.set_viewport_size(PHONE)
+    expect(page.locator("body")).to_have_css("font-size", "22.5px")
+    assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
 
 
 def test_ending_offers_to_merge_the_row_of_a_new_device(show: Open) -> None:

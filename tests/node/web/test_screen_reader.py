@@ -176,6 +176,16 @@ def test_every_price_and_button_can_be_reached_at_twice_the_size(show: Open) -> 
         expect(page.locator(".offers")).to_have_css("font-size", "26px")
 
 
+def test_phone_with_a_large_font_keeps_its_button_in_view(show: Open) -> None:
+    page = show(TARGET, RULES)
+    page.context.new_cdp_session(page).send("Page.setFontSizes", {"fontSizes": {"standard": 24}})
+    page.set_viewport_size(PHONE)
+    expect(page.locator("body")).to_have_css("font-size", "22.5px")
+    send(page, TARGET, RULES)
+    bottom = page.locator("#primary").evaluate("(button) => button.getBoundingClientRect().bottom")
+    assert bottom <= PHONE["height"]
+
+
 def take_turn(reader: Reader) -> None:
     """Do what the announcements ask for."""
     news = reader.listen()

@@ -1,6 +1,6 @@
 /** @file Chooses the player's next step from the game model. */
 
-import { formatNames } from "../lib/format.js";
+import { formatNames, shortName } from "../lib/format.js";
 import { msUntil } from "../net/clock.js";
 import { hasText, t } from "../texts/catalog.js";
 import { availableChips, canAffordBet, repeatableBets, suggestedStake } from "./amounts.js";
@@ -158,7 +158,7 @@ function matchRollStep(game) {
  */
 function matchStep(game, shouldPick) {
   const { view, shooter } = game;
-  const name = shooter?.name;
+  const name = shooter && shortName(shooter.name);
   if (view.match?.is_quick && view.roll_allowed_ms) {
     if (!isBettingTimeUp(game)) return [shooter?.me ? "rollsNextMine" : "rollsNext", { name }];
     return shooter?.me ? ["rollAnyway"] : ["rollsNow", { name }];

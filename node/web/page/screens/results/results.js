@@ -133,6 +133,10 @@ export function render() {
     return null;
   }
   if (game.isJoining) return null; // A newcomer gives a name for the next game instead.
+  // The report loads during the last roll, so that the podium can follow it at once.
+  if (state.finalReport?.id !== game.chain) state.finalReport = new Report(game.chain);
+  const report = state.finalReport;
+  report.load(`${reports.decisions} ${game.view.is_disputed}`, game.view.height);
   if (state.showsLastHand) {
     setTimeout(() => {
       state.showsLastHand = false;
@@ -140,14 +144,11 @@ export function render() {
     }, LAST_ROLL_MS);
     return null;
   }
-  if (state.finalReport?.id !== game.chain) state.finalReport = new Report(game.chain);
-  const report = state.finalReport;
-  report.load(`${reports.decisions} ${game.view.is_disputed}`, game.view.height);
   const isRevealing = state.watchedChain === game.chain && report.data && hasPodium(report.data);
   if (isRevealing) beginReveal();
   const showsWin = report.data && !state.hidesWinner && hasWon(report.data);
   return h(
-    `div.vbox${isRevealing ? " revealing" : ""}${showsWin ? " victory" : ""}`,
+    `div.vbox${isRevealing && game.totals.ranked > 1 ? " revealing" : ""}${showsWin ? " victory" : ""}`,
     { id: "results" },
     game.verificationFailed &&
       h("p.warning wood", { role: "alert" }, t("results.verificationFailed")),

@@ -48,9 +48,12 @@ export function onSwipe(aim) {
   if ($("table").classList.contains("may-throw")) onStepButton("roll", aim);
 }
 
+/** Return true while the rail stays as it was. A new countdown would tell that a finale goes on. */
+const isHeld = () => hidesEnding(game) || (game.finale.length > 0 && hidesResult(game));
+
 /** @param {Step} step @param {number} [aim] */
 function onStepButton(step, aim = 0.5) {
-  if (performance.now() < rail.tapGuard.enabledAt) return;
+  if (isHeld() || performance.now() < rail.tapGuard.enabledAt) return;
   rail.isHandlingTap = true;
   ACTIONS[step]?.(aim);
   rail.isHandlingTap = false;
@@ -130,7 +133,7 @@ function betsButton() {
 }
 
 export function drawRail() {
-  if (hidesEnding(game)) return;
+  if (isHeld()) return;
   const isMatch = Boolean(game.view.match);
   const [step, values, secondaryStep] = nextStep(game, betting);
   rail.tapGuard = updateTapGuard(rail.tapGuard, [step, secondaryStep], rail.isHandlingTap);

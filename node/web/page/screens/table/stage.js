@@ -111,8 +111,10 @@ export function drawStage(game) {
     before !== null && (stage.hasUnshownPayouts || game.view.rolls > before.rolls);
   if (!hidesResult(game)) drawOutcome(game);
   // Screen readers and the tab's title would tell even an invisible result.
-  if (isLanding()) $("dice").setAttribute("aria-label", t("table.diceOut"));
-  else drawStatus(game, status);
+  if (isLanding()) {
+    $("dice").setAttribute("aria-label", t("table.diceOut"));
+    $("status").classList.add("outdated");
+  } else drawStatus(game, status);
   // A big screen that only watches is silent: it often runs beside a player's tab.
   if (before && hasControls) playCues(game, status, before);
 }

@@ -61,6 +61,7 @@ export function drawTable() {
   else label($("side"), match ? "race.label" : "document.side");
   drawStage(game);
   const isHeld = hidesResult(game) || hidesEnding(game);
+  $("table").classList.toggle("decided", Boolean(match?.is_over) && !isLanding());
   markHeldBets(isHeld && !blockedReason(game));
   if (!isHeld && !isBigScreen) patch($("bar"), topBar.render({ app, game }));
   if (!isHeld && !match) drawFelt(() => openSheet(moreBetsSheet));
