@@ -68,7 +68,8 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
     assert settings.secret == next_invite.rendezvous
     for name in ("anna", "ben", "carla"):
         for path, data in read_files(nodes.data_dir(name)).items():
-            assert (PASSWORD.encode() in data) == (path.name == "internet.bin"), path
+            has_relays = path.name in {"internet.bin", "lobby.bin"}  # Anna's lobby is still open.
+            assert (PASSWORD.encode() in data) == has_relays, path
             if path.name in {"table.bin", "peers.bin"}:
                 assert b"127.0.0.1" not in data
 
