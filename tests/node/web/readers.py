@@ -35,6 +35,10 @@ class Reader:
         self.transcript += lines
         return lines
 
+    def is_about_to_hear(self, pattern: str) -> bool:
+        """Return true if a line that `listen` has not yet returned starts with `pattern`."""
+        return any(re.match(pattern, line) for line in self.page.evaluate("heard"))
+
     def focused(self) -> str:
         """Return the accessibility tree of what has the focus, or "" if nothing has it."""
         element = self.page.locator(":focus, :root:not(:focus-within) head")
@@ -42,7 +46,10 @@ class Reader:
 
     def tab_to(self, name: str) -> bool:
         """Press Tab until the focus is on a button whose name starts with the pattern `name`."""
+        buttons = self.page.get_by_role("button", name=re.compile(f"^(?:{name})"))
         for _ in range(TAB_STOPS_MAX):
+            if not buttons.count():
+                break
             if re.match(f"- '?button \"(?:{name})", self.focused()):
                 return True
             self.page.keyboard.press("Tab")

@@ -1,6 +1,9 @@
 """Browser tests of a game without sight: announcements, focus, names, and large text."""
 
 import re
+from collections.abc import Callable
+from functools import partial
+from itertools import takewhile
 from pathlib import Path
 
 import pytest
@@ -11,12 +14,13 @@ from node.game.registry import CRAPS, encode_choice
 from node.game.rules import GameRules
 from node.game.sicbo.params import SicboParams
 from node.game.sicbo.rules import make_rules
+from node.views.finale import BetToWin
 from node.web.state.feed import game_page_state
 from tests.node import view_fixtures
 from tests.node.web.animations import PAUSE_JS, finish_landing
 from tests.node.web.conftest import UNTIMED, Visit, single_node_table, start_guest_server
 from tests.node.web.layout import PHONE, SIZES, WIDE
-from tests.node.web.phones import TAPS_MAX, sit_down
+from tests.node.web.phones import TAPS_MAX, sit_down, wait_for_seat
 from tests.node.web.readers import Reader
 from tests.node.web.staged_matches import FINALE, LAST_HAND, OPENING, RULES, TARGET, match
 from tests.node.web.staged_tables import FULL_TABLE, Open, player, send, send_event, show
@@ -64,6 +68,7 @@ def test_each_piece_of_news_is_announced_once(show: Open) -> None:
         "The match ends when the first target is decided.", "You have the dice.",
         "Your turn to roll.",
     ]  # fmt: skip
+    assert news({"roll_allowed_ms": LATER_MS}) == []  # A late message can set the clock back.
     recent = match({}, 6, "24 53 61 33", {}).recent_rolls
     view = replace(FINALE, rolls=4, recent_rolls=recent, roll_allowed_ms=LATER_MS)
     assert news({}, {}) == [
@@ -106,6 +111,18 @@ def test_focus_survives_a_throw(show: Open) -> None:
     expect(page.locator("#tool-repeat")).not_to_be_focused()
     send(page, FULL_TABLE)
     expect(page.locator("#tool-repeat")).to_be_focused()
+
+
+def test_first_shooter_and_bet_to_win_are_not_repeated(show: Open) -> None:
+    reader = Reader(page := show(replace(OPENING, rolls=0, recent_rolls=()), RULES))
+    offer = BetToWin(name="buy 6", amount=40, total=6)
+    for dice, each in (("24", offer), ("24 53", offer), ("24 53 41", None), ("24 53 41 31", offer)):
+        view = replace(match({}, 6, dice, {}), match=FINALE.match)
+        send_event(page, "table", replace(game_page_state(RULES, view), bet_to_win=each))
+        page.locator(f"#die-{view.rolls}-0").wait_for()
+    heard = reader.listen()
+    assert not any("has the dice" in line for line in heard)
+    assert heard.count("Bet 40 to win on 6") == 2  # It is news again after it was gone.
 
 
 def letters(text: str) -> str:
@@ -186,13 +203,42 @@ def test_phone_with_a_large_font_keeps_its_button_in_view(show: Open) -> None:
     assert bottom <= PHONE["height"]
 
 
+CALL = r"\d+ at once|The target is|\d+: the target is still|\d+ came first"
+"""Matches the line that announces a roll."""
+
+
+def wait_until(reader: Reader, condition: Callable[[], bool]) -> None:
+    for _ in range(TAPS_MAX):
+        if condition():
+            return
+        reader.page.wait_for_timeout(50)
+    pytest.fail(f"the player is stuck after {reader.transcript}")
+
+
+def has_heard(reader: Reader, pattern: str) -> bool:
+    reader.listen()
+    return any(re.match(pattern, line) for line in reader.transcript)
+
+
+def answer(reader: Reader, button: str) -> None:
+    """Press the button, which has to be there unless a roll has ended the turn."""
+    wait_until(reader, lambda: reader.is_about_to_hear(CALL) or reader.press(button))
+
+
 def take_turn(reader: Reader) -> None:
-    """Do what the announcements ask for."""
-    news = reader.listen()
+    """Do what the announcements have asked for since the last roll."""
+    news = list(takewhile(lambda line: not re.match(CALL, line), reversed(reader.listen())))
     if "Your turn to bet." in news:
-        assert reader.press("With |Done betting")
+        calls = [line for line in reader.transcript if re.match(CALL, line)]
+        has_target = calls and "target is" in calls[-1]
+        answer(reader, "Done betting|No bet|Roll the dice" if has_target else "With ")
     if "Your turn to roll." in news:
-        assert reader.press("Roll the dice")
+        answer(reader, "Roll the dice")
+
+
+def make_first_bet(reader: Reader, card: str) -> None:
+    answer(reader, card)
+    wait_until(reader, partial(has_heard, reader, rf"\d+ on {card}"))
 
 
 def test_whole_match_is_played_by_keyboard_and_announcements(visit: Visit, tmp_path: Path) -> None:
@@ -200,20 +246,27 @@ def test_whole_match_is_played_by_keyboard_and_announcements(visit: Visit, tmp_p
     with single_node_table(tmp_path / "anna", params, "join", "--admit-all") as (address, _):
         anna = Reader(visit(address))
         bob = Reader(sit_down(visit, start_guest_server(address), "Bob"))
-        assert anna.press("Sit down")
-        assert bob.press("Against ")
-        for _ in range(TAPS_MAX):
-            if all(reader.focused().startswith("- heading") for reader in (anna, bob)):
-                break
+        answer(anna, "Sit down")
+        wait_until(anna, partial(has_heard, anna, "Your turn to bet"))
+        wait_for_seat(bob.page)
+        # With opposite bets, the first decision gives each a place, whatever the dice show.
+        make_first_bet(bob, "Against ")
+        make_first_bet(anna, "With ")
+        wait_until(bob, partial(has_heard, bob, "Your turn to roll"))
+        answer(bob, "Roll the dice")
+
+        def play_on() -> bool:
             take_turn(anna)
             take_turn(bob)
-            anna.page.wait_for_timeout(50)
+            return all(reader.focused().startswith("- heading") for reader in (anna, bob))
+
+        wait_until(anna, play_on)
         for reader in (anna, bob):
-            assert re.search("wins|share|even", reader.focused())
-            reader.listen()
+            assert re.search("You win!|wins|share|even", reader.focused())
+            wait_until(reader, partial(has_heard, reader, "You (finished|tied)"))
             heard = reader.transcript
             assert heard.count("Last hand") == 1
             assert sum(line.startswith("Finale: ") for line in heard) == 1
             assert any(re.match(r"You’re \w+ of 2, with", line) for line in heard)
             assert "Your turn to roll." in heard
-            assert any(re.match("You (win|finish|tie)", line) for line in heard[-2:]), heard
+            assert re.fullmatch(r"You (finished|tied for) \w+ of 2: [+−]?[\d,]+", heard[-1]), heard

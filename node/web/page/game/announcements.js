@@ -77,26 +77,33 @@ export function tableTopics(game, next) {
     ...(match && matchTopics(game, match)),
     bet: Boolean(match) && BET_STEPS.includes(next[0]) && topic(rolls, t("spoken.bet")),
     roll: mayThrow && topic(rolls, t("spoken.roll")),
-    time: timeTopic(game, mayThrow),
+    ...timeTopics(game, mayThrow),
   };
 }
 
 /** @param {Game} game @param {Api<"MatchView">} match @returns {Topics} */
 function matchTopics(game, match) {
-  const { view, shooter, rank, totals, bet_to_win: offer } = game;
+  const { view, rank, totals, bet_to_win: offer } = game;
   const hasRivals = totals.ranked > 1;
   const score = signed(view.players[view.me]?.net ?? 0);
   const standing = t("spoken.place", { place: ordinal(rank), players: totals.ranked, score });
-  const hasDice = view.rolls > 0 && !view.shooter_tentative && shooter; // Before, the headline says it.
   return {
     place: hasRivals && rank > 0 && topic([match.hand, rank], standing),
     hand: topic(match.hand, handName(match), handDetail(match)),
-    shooter: hasDice ? topic(hasDice.index, aboutPlayer("table.hint.hasDice", hasDice)) : false,
+    shooter: shooterTopic(game),
     finale: game.finale.length > 0 && topic("", t("spoken.finale", { n: game.point })),
     chances: game.finale.length > 0 && hasRivals && chancesTopic(game),
-    // Its amount follows the others' bets, and the button has the latest.
-    offer: offer ? topic(view.rolls, t("plain.betToWin", { ...offer, n: offer.amount })) : false,
+    // It is news each time that it appears. Its amount changes often, and the button has the latest.
+    offer: topic(offer?.total, offer ? t("plain.betToWin", { ...offer, n: offer.amount }) : ""),
   };
+}
+
+/** @param {Game} game */
+function shooterTopic({ view, shooter }) {
+  if (!shooter) return false;
+  if (!view.rolls) return topic(shooter.index); // The headline names the first shooter.
+  if (view.shooter_tentative) return false;
+  return topic(shooter.index, aboutPlayer("table.hint.hasDice", shooter));
 }
 
 /** Return the viewer's place on each last total. It is news if a win comes or goes. @param {Game} game */
@@ -113,12 +120,20 @@ function chancesTopic({ finale, places }) {
   );
 }
 
-/** Return the time that the viewer has left to bet or to throw. @param {Game} game @param {boolean} mayThrow */
-function timeTopic(game, mayThrow) {
+/**
+ * Return the time that the viewer has left to bet or to throw. Each countdown is a topic of its
+ * own, because a late message can set the clock back from the second to the first.
+ *
+ * @param {Game} game
+ * @param {boolean} mayThrow
+ * @returns {Topics}
+ */
+function timeTopics(game, mayThrow) {
   const countdown = countdownOf(game);
-  const mayBet = game.isSeated && (!game.isReady || game.view.match?.is_quick);
-  if (!countdown || !(countdown.kind === "betting" ? mayBet : mayThrow)) return false;
+  const isToldToThrow = mayThrow || state.occasions.get("roll") === String(game.view.rolls);
+  const mayBet = game.isSeated && !isToldToThrow && (!game.isReady || game.view.match?.is_quick);
+  if (!countdown || !(countdown.kind === "betting" ? mayBet : mayThrow)) return {};
   const key = countdownKey(game, countdown);
   const line = t(`table.countdown.${key}.label`, { count: countdown.seconds });
-  return topic([game.view.rolls, key], line);
+  return { [countdown.kind]: topic(game.view.rolls, line) };
 }

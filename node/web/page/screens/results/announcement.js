@@ -14,9 +14,11 @@ export async function announceResult() {
   heading.tabIndex = -1;
   if (isFirstTime && document.activeElement === document.body)
     heading.focus({ preventScroll: true });
-  const parts = [heading, ...summary.querySelectorAll(".mine > *")];
-  const [title, ...own] = parts.map(({ textContent }) => textContent ?? "");
+  const title = heading.textContent ?? "";
+  // The score shares a line with the place, because a number alone says nothing.
+  const parts = [...summary.querySelectorAll(".mine > *")].map(({ textContent }) => textContent);
+  const own = parts.join(": ");
   // A screen reader speaks the heading as it gets the focus.
-  const lines = isFirstTime && document.activeElement === heading ? own : [title, ...own];
+  const lines = isFirstTime && document.activeElement === heading ? [own] : [title, own];
   announceNews(game, { ending: { occasion: [title, own], lines } });
 }
