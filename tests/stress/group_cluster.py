@@ -7,7 +7,8 @@ messages in order, and loses those in transit when it closes.
 """
 
 from collections import Counter, defaultdict, deque
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from contextlib import contextmanager
 from functools import lru_cache, partial
 from random import Random
 
@@ -17,9 +18,11 @@ from typing_extensions import override
 from consensus.crypto.signing import key_id, parse_envelope
 from consensus.encoding import decode_as
 from netsim.cluster.genesis import build_signed_table
+from netsim.runner.patcher import Patcher
 from node.game.params import GameParams, JoinRule, encode_params
 from node.group.admission.policy import Admission, AdmissionFacts, verified_applicant
 from node.group.admission.request_queue import PendingRequest
+from node.group.next_table import lobby
 from node.group.next_table.branches import Branch, may_go_back
 from node.group.next_table.commands import (
     AbandonJoin,
@@ -279,7 +282,7 @@ class GroupNode:
             alone = Membership.genesis([new_member(self.own.member, votes=True)], [0])
             return AdmissionFacts(
                 chain_id=lobby_id_of(GROUP), membership=alone, me=0, params=PARAMS, roster=roster,
-                seats=MEMBERS_MAX,
+                seats=self.cluster.founders_max,
             )  # fmt: skip
         if (at := self.at) is None:
             return None
@@ -313,11 +316,22 @@ class GroupNode:
             ]
             return replace(facts, other_tables=others)
         if (admission_facts := self.admission_facts()) is None:
-            return JoinerFacts(inviter=self.host, closing_stacks=self.stacks)
+            return JoinerFacts(
+                inviter=self.host, latecomers=self._forwarded(), closing_stacks=self.stacks
+            )
+        waiting = [request.applicant for request in self.admission.latecomers(admission_facts)]
+        asking = (request.applicant for request in self.admission.requests(admission_facts))
         return HostFacts(
-            terms=FRESH_TERMS, seats=MEMBERS_MAX, closing_stacks=self.stacks,
-            applicants=[request.applicant for request in self.admission.requests(admission_facts)],
+            terms=FRESH_TERMS, seats=admission_facts.seats, closing_stacks=self.stacks,
+            applicants=[each for each in asking if each not in waiting], latecomers=waiting,
         )  # fmt: skip
+
+    def _forwarded(self) -> list[Member]:
+        """Return the latecomers whose requests the host of this node's lobby has forwarded."""
+        _, host = self.heard.get(self.host, (NO_CHAIN, None))
+        requests = host.requests if host and host.hosted else ()
+        applicants = (verified_applicant(each.envelope, lobby_id_of(GROUP)) for each in requests)
+        return [each for each in applicants if isinstance(each, Member) and not each.guest]
 
     def _other_table(self, own: Table, inviter: bytes, presence: Presence) -> OtherTable:
         other = self.cluster.tables[presence.chain_id]
@@ -447,17 +461,18 @@ class GroupNode:
                 disk.void[game_of(self.at.table)] = signatures.void
                 self._may_crash()
                 disk.marks[self.chain_id] = replace(signatures, void=())
-            case StoreFoundedTable(table, Screen(phones=phones)):
+            case StoreFoundedTable(table, screen):
                 self._check_move(table)
                 self._may_crash()
-                founders = (m for m in table.descriptor.members if m.identity != self.identity)
-                approved = disk.roster.approve((*phones, *map(Entry.of, founders)))
-                disk.roster = approved.forget(params_of(table).barred)
+                self._approve_screen(table, screen)
                 self._store(table)
                 counts["continued" if table.descriptor.continues else "founded"] += 1
-            case StoreJoinedTable(table, _, offer):
+            case StoreJoinedTable(table, _, offer, screen):
                 if self.is_honest and not self.host:
                     self.player.check_join(table.chain_id, table.descriptor)
+                if screen is not None:
+                    self._approve_screen(table, screen)
+                    counts["latecomers"] += 1
                 if offer is not None and offer.meeting is not None:
                     disk.marks.pop(table.chain_id, None)
                     self.player.release(table.chain_id)
@@ -467,6 +482,13 @@ class GroupNode:
                 self._store(table)
             case ReportFailedJoin():
                 counts["failed joins"] += 1
+
+    def _approve_screen(self, table: Table, screen: Screen) -> None:
+        """Approve the founders of `table`, and the other devices on the screen of the click."""
+        members = (*(each.member for each in screen.latecomers), *table.descriptor.members)
+        computers = (Entry.of(member) for member in members if member.identity != self.identity)
+        approved = self.disk.roster.approve((*screen.phones, *computers))
+        self.disk.roster = approved.forget(params_of(table).barred)
 
     def _may_crash(self) -> None:
         if self.cluster.random.random() < self.cluster.crash_rate:
@@ -523,6 +545,9 @@ class GroupNode:
         ):
             request = signed_request(self.keys, self.name, admission_facts.chain_id)
             presence = replace(presence, requests=(request,))
+        if presence.hosted and (admission_facts := self.admission_facts()) is not None:
+            waiting = self.admission.latecomers(admission_facts)
+            presence = replace(presence, requests=tuple(SignedRequest(r.envelope) for r in waiting))
         answer = self._answers.get(other.identity)
         return presence if answer is None else replace(presence, answer=(answer,))
 
@@ -534,6 +559,7 @@ class GroupCluster:
         nodes: The computers, in the order of `names`.
         cut: The nodes on one side of a partition.
         crash_rate: The probability that a node crashes before a write, or after that of a table.
+        founders_max: The most founders of a new table. `limit_founders` changes it.
         offline: The nodes that never run, and so get no status messages.
         tables: The tables that a node has stored, by chain id.
         drafts: The drafts that have been sent, by chain id.
@@ -551,6 +577,7 @@ class GroupCluster:
         if sorts_keys:
             keys.sort(key=lambda own: own.identity.public_key)
         self.random, self.now_ms, self.crash_rate = random, 0, 0.0
+        self.founders_max = MEMBERS_MAX
         self.cut: list[GroupNode] = []
         self.offline: list[GroupNode] = []
         self.counts, self.transitions = Counter[str](), Counter[tuple[type, type, str]]()
@@ -561,6 +588,17 @@ class GroupCluster:
         self._approvers = defaultdict[tuple[bytes, Member], set[bytes]](set)
         self._links = defaultdict[tuple[bytes, bytes], deque[tuple[bytes, bytes]]](deque)
         self._sent: dict[tuple[bytes, bytes], tuple[bytes, Presence]] = {}
+
+    @contextmanager
+    def limit_founders(self, count: int) -> Iterator[None]:
+        """Allow only `count` founders in the `with` body, so that a small group has latecomers."""
+        patcher = Patcher()
+        patcher.patch(lobby, "MEMBERS_MAX", count)
+        patcher.patch(self, "founders_max", count)
+        try:
+            yield
+        finally:
+            patcher.undo()
 
     def seat(self, nodes: Sequence[GroupNode]) -> GroupTable:
         """Put nodes at a new table, as if their players had founded it and it had then stalled."""

@@ -26,7 +26,7 @@ from node.group.next_table.states import Signed
 from node.group.presence import Computer, Consent, LobbyDescription, Presence, Terms
 from node.group.roster import Entry
 from node.proofs.replay import RefutedError
-from node.replica.genesis import Descriptor, build_descriptor
+from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor
 from node.replica.membership import Member, Remove
 from node.replica.names import name_key
 from node.storage.keystore import Keys
@@ -63,9 +63,12 @@ class GroupRun:
     With an odd seed, all players start at the same table. With an even seed, they start at two.
     """
 
-    def __init__(self, seed: int) -> None:
-        """Create the honest and the hostile nodes, and seat them at their first tables."""
-        self._random = Random(seed)
+    def __init__(self, seed: int, founders_max: int = MEMBERS_MAX) -> None:
+        """Create the honest and the hostile nodes, and seat them at their first tables.
+
+        Five nodes run, so a new table can have latecomers if `founders_max` is less than that.
+        """
+        self._random, self._founders_max = Random(seed), founders_max
         # In half of the runs, Mal has the lowest key, and thus hosts Play again.
         cluster = GroupCluster(self._random, (*HOSTILE, *HONEST), sorts_keys=seed % 4 < 2)
         self._cluster = cluster
@@ -89,7 +92,7 @@ class GroupRun:
         Raises `InvariantViolationError` if a check fails.
         """
         cluster, random = self._cluster, self._random
-        with determinism_guard():
+        with cluster.limit_founders(self._founders_max), determinism_guard():
             cluster.crash_rate = 0.02
             self._interrupt_a_move(random.choice(self._honest))
             events = self._step, self._attack_a_lobby, self._click, self._play, self._fail

@@ -195,11 +195,26 @@ def two_tables() -> Iterator[GroupCluster]:
     yield ann.cluster
 
 
+def latecomers() -> Iterator[GroupCluster]:
+    for continues in (False, True):
+        *founders, di, ed = nodes = seated("Ann", "Bob", "Cy", "Di", "Ed")
+        cluster = di.cluster
+        with cluster.limit_founders(len(founders)):
+            settle(*nodes)
+            for node in nodes:
+                node.press(node.situation.terms_to_play_on if continues else FRESH_TERMS)
+            cluster.run_until(di, Joining, [*founders, ed])
+            settle(*nodes)
+        assert all(node.at is di.at for node in nodes)
+        assert cluster.counts["latecomers"] == 2
+        yield cluster
+
+
 def test_simulator_reaches_every_transition_and_every_reason() -> None:
     """Random runs check against the same `TRANSITIONS`, but need many seeds for the rare ones."""
     scripts = (
         new_games, withdrawn_clicks, failed_moves, return_to_a_continued_game, offer_during_a_move,
-        invite_to_a_running_table, two_tables,
+        invite_to_a_running_table, two_tables, latecomers,
     )  # fmt: skip
     reached = [each for script in scripts for cluster in script() for each in cluster.transitions]
     legal = {(old, new) for old, following in TRANSITIONS.items() for new in following}
