@@ -126,6 +126,7 @@ release-tests:
 release-hunt: $(VENV)/.dev
 	$(MAKE) hunt SECONDS=1500
 	$(STRESS) groups --first $(NEW_SEED)
+	$(STRESS) groups --first $(NEW_SEED) --founders 4 --seeds 60
 	GAME_EXAMPLES=500 NETSIM_EXAMPLES=100 $(PYTEST) -n logical --dist worksteal \
 	  tests/node/game/craps/test_settles.py tests/simulated/test_stateful.py
 

@@ -20,6 +20,7 @@ import trio
 
 from netsim.checkers.invariants import InvariantViolationError
 from node.network import upnp
+from node.replica.genesis import MEMBERS_MAX
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from node.system import IS_LINUX, count_cores, use_utf8_streams
 from tests.consensus import twins
@@ -208,7 +209,9 @@ def stopping(seeds: int) -> None:
 @click.option("--seeds", type=click.IntRange(1), default=200, show_default=True,
               help="Number of runs.")  # fmt: skip
 @click.option("--first", type=int, default=0, show_default=True, help="Seed of the first run.")
-def groups(seeds: int, first: int) -> None:
+@click.option("--founders", type=click.IntRange(3, MEMBERS_MAX), default=MEMBERS_MAX,
+              show_default=True, help="The most founders. 3 and 4 cause latecomers.")  # fmt: skip
+def groups(seeds: int, first: int, founders: int) -> None:
     """Found tables, continue games and admit players beside a Byzantine member.
 
     Four honest computers run the state machine for the next table, the roster and the queue of join
@@ -219,7 +222,7 @@ def groups(seeds: int, first: int) -> None:
     totals: Counter[str] = Counter()
     for number in range(first, first + seeds):
         with _exit_on_failure(f"seed {number}"):
-            totals += GroupRun(number).run() + Counter(runs=1)
+            totals += GroupRun(number, founders).run() + Counter(runs=1)
     click.echo(f"no violation: {_format_counts(totals)}")
 
 

@@ -56,7 +56,6 @@ class PlayerRecord:
         signed_move: The table that continues a game, if that click has led to a signature of one.
         sent: The signature that the node has sent last since that click, or b"".
         accepted: The chain ids of the tables whose offers the player has accepted.
-        followed: The founders on the screen of a click that has latecomers, until joining ends.
         moves: The moves whose signatures bind the node, by the id of the table that they leave.
     """
 
@@ -69,7 +68,6 @@ class PlayerRecord:
     signed_move: Descriptor | None = None
     sent: bytes = b""
     accepted: list[bytes] = field(default_factory=list)
-    followed: set[bytes] = field(default_factory=set)
     moves: dict[bytes, list[Descriptor]] = field(default_factory=dict)
 
     def press(self, screen: Screen, terms: Terms, without: Collection[bytes], rolls: int) -> None:
@@ -89,11 +87,14 @@ class PlayerRecord:
         kept = (c.member for c in screen.all_computers if c.identity not in self.left_out)
         self.approved += (*map(Entry.of, kept), *screen.phones)
         self.rolls, self.signed_move, self.sent, self.accepted = rolls, None, b"", []
-        self.followed = {c.identity for c in screen.computers if screen.latecomers}
 
-    def accept(self, chain_id: bytes) -> None:
-        """Record that the player accepted the offer of another table, in place of any click."""
-        self.click, self.left_out = None, []
+    def accept(self, chain_id: bytes, *, is_joining: bool) -> None:
+        """Record that the player accepted the offer of another table.
+
+        That replaces any click, unless the node `is_joining` a table on the strength of that click.
+        """
+        if not is_joining:
+            self.click, self.left_out = None, []
         self.accepted.append(chain_id)
 
     def cancel(self) -> None:
@@ -101,13 +102,14 @@ class PlayerRecord:
         self.see(has_agreed=False, is_joining=False)
 
     def see(self, *, has_agreed: bool, is_joining: bool) -> None:
-        """Forget a click or an accepted offer that the screen no longer shows."""
-        if not has_agreed:
+        """Forget a click or an accepted offer that the screen no longer shows.
+
+        A latecomer's click stands while its node is joining.
+        """
+        if not (has_agreed or is_joining):
             self.click, self.left_out = None, []
         if not is_joining:
             self.accepted = []
-        if not (has_agreed or is_joining):
-            self.followed = set()
 
     def release(self, chain_id: bytes) -> None:
         """Record that a table plays on without the node, so that it may vote there again."""
@@ -118,11 +120,15 @@ class PlayerRecord:
         require(self.click, "consent: a node signs or moves without a click")
         require(rolls == self.rolls, "consent: a node signs or moves after a later roll")
 
-    def check_join(self, chain_id: bytes, descriptor: Descriptor) -> None:
-        """Check that the player wants to leave their table for the one with this id."""
-        is_followed = self.followed == {member.identity for member in descriptor.members}
-        is_wanted = chain_id in self.accepted or is_followed
-        require(is_wanted, "consent: a node joins without an accepted offer")
+    def check_join(
+        self, descriptor: Descriptor, own: bytes, roster: Roster, closing_stacks: Mapping[str, int]
+    ) -> None:
+        """Check that the player has accepted a table's offer, or agreed to it as a latecomer."""
+        if chain_id_of(descriptor) not in self.accepted:
+            latecomers = self.click[0].latecomers if self.click else ()
+            is_latecomer = any(computer.identity == own for computer in latecomers)
+            require(is_latecomer, "consent: a node joins without an accepted offer")
+            self.check_founding(descriptor, own, roster, closing_stacks)
 
     def check_move(
         self, move: Descriptor, left: bytes, mark: Signatures | None, height: int

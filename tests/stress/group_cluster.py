@@ -223,7 +223,7 @@ class GroupNode:
 
     def accept(self, offer: Offer) -> None:
         """Accept the offer of another table."""
-        self.player.accept(offer.chain_id)
+        self.player.accept(offer.chain_id, is_joining=self.situation.chosen is not None)
         self.advance(AcceptOffer(offer))
 
     def cancel(self, reason: Reason = Reason.CANCELED) -> None:
@@ -469,7 +469,9 @@ class GroupNode:
                 counts["continued" if table.descriptor.continues else "founded"] += 1
             case StoreJoinedTable(table, _, offer, screen):
                 if self.is_honest and not self.host:
-                    self.player.check_join(table.chain_id, table.descriptor)
+                    self.player.check_join(
+                        table.descriptor, self.identity, disk.roster, self.stacks
+                    )
                 if screen is not None:
                     self._approve_screen(table, screen)
                     counts["latecomers"] += 1

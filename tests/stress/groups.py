@@ -397,15 +397,26 @@ class GroupRun:
                 named = [
                     name for name in HOSTILE if name in agreement.waiting_for + agreement.disputed
                 ]
-                if agreement.must_confirm or not agreement.has_agreed or named:
+                if self._is_left_behind(node):
+                    node.press_continue()
+                elif agreement.must_confirm or not agreement.has_agreed or named:
                     node.press(without=() if node.host and node.identity != host else named)
         self._require_one_table(old, "stall: no screen offers a click that starts the game")
+
+    def _is_left_behind(self, node: GroupNode) -> bool:
+        """Return True if `node` is offered a table that was founded with no room for it."""
+        offer = next(iter(node.situation.offers.open), None)
+        if offer is None:
+            return False
+        founders = self._cluster.tables[offer.chain_id].table.descriptor.members
+        return len(founders) == self._founders_max and node.own.member not in founders
 
     def _play_again_with_one_click(self) -> None:
         """Check that one click by each honest player leads all of them to the same next table.
 
         The players click Play again in random order. Each click refers to an outdated list of
-        players, which was displayed while some links were down.
+        players, which was displayed while some links were down. A player clicks again only if that
+        list had a founder for whom the complete list has no room (PROTOCOL 15.4, condition 4).
         """
         cluster, old = self._cluster, self._honest[0].table
         cluster.partition(self._hostile)
@@ -418,12 +429,22 @@ class GroupRun:
         screens = [
             (node, node.agreement.shown) for node in self._random.sample(self._honest, len(HONEST))
         ]
+        outdated = [(node, {*node.agreement.computers}) for node in self._honest]
         cluster.settle(self._honest)
+        misled = [node for node, names in outdated if not names <= {*node.agreement.computers}]
         for node, shown in screens:
             node.press(FRESH_TERMS, shown=shown)
             for other in self._random.choices(self._honest, k=self._random.choice((0, 3, 20))):
                 cluster.step(other)
         cluster.settle(self._honest)
+        for node in misled if len(HONEST) > self._founders_max else ():
+            if node.agreement.must_confirm:
+                node.press()
+                cluster.settle(self._honest)
+        for node in misled:
+            if node.table == old and self._is_left_behind(node):
+                node.press_continue()
+                cluster.settle(self._honest)
         self._require_one_table(old, "one-table: one click each has not led to one table")
 
     def _continue_with_one_click(self) -> None:

@@ -229,6 +229,12 @@ def test_run_passes_and_depends_only_on_its_seed(seed: int) -> None:
 
 
 @pytest.mark.slow
+def test_run_with_latecomers_passes() -> None:
+    """In this run, Mal sends a latecomer a draft that gives it the place of an honest founder."""
+    GroupRun(25, founders_max=4).run()
+
+
+@pytest.mark.slow
 def test_command_names_a_failing_seed_and_repeats_it() -> None:
     [bug] = [bug for bug in GROUP_BUGS if bug.name == "staller-unnamed"]
     with planted(bug):

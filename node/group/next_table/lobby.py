@@ -293,11 +293,15 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Return the founders among `computers` and the latecomers, each sorted by identity key.
 
         The stopped table's validators come first, because only they can vouch for its final bets.
-        Then come those that want to vote. Every node at that table finds the same order.
+        Then come those that want to vote. A validator's wish to vote does not count, because it
+        could tell each node something else, and the nodes would then list different founders.
         """
-        ranked = sorted(
-            computers, key=lambda c: (c.identity not in self.validators, not c.votes, c.identity)
-        )
+
+        def rank(computer: Computer) -> tuple[bool, bool, bytes]:
+            is_validator = computer.identity in self.validators
+            return not is_validator, not (is_validator or computer.votes), computer.identity
+
+        ranked = sorted(computers, key=rank)
         by_key = attrgetter("identity")
         return sorted(ranked[:MEMBERS_MAX], key=by_key), sorted(ranked[MEMBERS_MAX:], key=by_key)
 

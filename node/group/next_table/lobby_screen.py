@@ -181,7 +181,7 @@ def _waiting_for(lobby: Lobby, *, is_late: bool, differs: bool, has_signed: bool
     if lobby.fixed_host and not lobby.is_drafter:  # A joiner hears only from the host.
         is_refused = is_late and not (differs or has_signed)
         return [host] if is_refused else []
-    if not lobby.is_founder:  # The founders sign among themselves.
+    if not (lobby.is_founder or differs):  # The founders sign among themselves.
         return [key for key in lobby.missing() if key not in lobby.gone_ahead]
     if (missing := lobby.missing()) or not (is_late and lobby.may_sign):
         return missing

@@ -142,8 +142,11 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
             for identity, (computer, heard_ms) in self.gone_ahead.items()
             if facts.now_ms < heard_ms + GONE_AHEAD_MS and facts.known_name(identity)
         }
+        descriptor = facts.table.table.descriptor
         for identity, presence in facts.table.present.items():
-            if has_founded_without(presence, facts.own.identity):
+            # A member that has not yet seen this node's admission still offers it this very table.
+            is_here = any(each.descriptor == descriptor for each in presence.table)
+            if not is_here and has_founded_without(presence, facts.own.identity):
                 gone_ahead[identity] = presence.sender, facts.now_ms
         return replace(self, bound_for=bound_for, gone_ahead=gone_ahead)
 

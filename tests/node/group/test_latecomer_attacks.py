@@ -61,6 +61,31 @@ def test_nobody_can_bar_a_latecomer_without_the_players_being_told(
     assert ann.agreement.without == ("Di",)
 
 
+def test_latecomer_does_not_keep_a_founder_of_its_own_table_on_the_screen(
+    nodes: list[GroupNode],
+) -> None:
+    mal, *others, ed = nodes
+    for node in nodes:
+        node.press(FRESH_TERMS)
+    settle(*nodes)
+    assert ed.at is not None
+    assert ed.at is mal.at
+    mal.cluster.send(mal, ed, replace(mal.presence_for(ed), table=(ed.at.table.record,)))
+    settle(ed)
+    mal.cluster.partition([mal])
+    ed.at.end()
+    settle(*others, ed)
+    assert ed.agreement.computers == ("Ann", "Bob", "Cy", "Di")
+
+
+def test_validator_cannot_make_nodes_list_different_founders(nodes: list[GroupNode]) -> None:
+    mal, ann, bob, *_ = nodes
+    lie = replace(mal.presence_for(ann), sender=replace(mal.own, votes=0))
+    mal.cluster.send(mal, ann, lie)
+    settle(ann, bob)
+    assert ann.agreement.computers == bob.agreement.computers == ("Ann", "Bob", "Cy", "Mal")
+
+
 def test_member_who_pretends_to_have_moved_leaves_the_screens_once_it_is_voted_out(
     nodes: list[GroupNode],
 ) -> None:
