@@ -76,7 +76,9 @@ class _Backlog:
         await trio.to_thread.run_sync(wait, abandon_on_cancel=True)
 
     def drain(self, deadline: float) -> None:
-        if (thread := self._thread) is not None:
+        with self._changed:  # Otherwise `put` may not have started the thread yet.
+            thread = self._thread
+        if thread is not None:
             thread.join(deadline - time.monotonic())
 
     def _keep_oldest(self, count: int) -> None:
@@ -219,7 +221,8 @@ def drain_output(seconds: float) -> None:
     deadline = time.monotonic() + seconds
     with suppress(KeyboardInterrupt):
         for backlog in list(_backlogs.values()):
-            backlog.drain(deadline)
+            if backlog.process_id == os.getpid():  # After a fork, its lock may never be released.
+                backlog.drain(deadline)
 
 
 async def wait_for_reader(*, except_bytes: int = 0) -> None:
