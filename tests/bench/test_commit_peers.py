@@ -1,6 +1,7 @@
 """Test that the peers of `bench.commit` run, do the work that we claim, and have their targets."""
 
 import dataclasses
+import socket
 from importlib.util import find_spec
 from pathlib import Path
 from typing import Any
@@ -51,6 +52,8 @@ def test_etcd_run_fails_unless_the_stored_puts_are_the_acknowledged_ones(tmp_pat
 def test_durable_pysyncobj_applies_our_rules_and_answers_only_after_both_nodes_have_synced(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # Importing PySyncObj replaces this function with one that works only on Windows.
+    monkeypatch.setattr(socket, "inet_ntop", socket.inet_ntop)
     from pysyncobj.journal import FileJournal
 
     from bench.pysyncobj_node import TICK_SECONDS, make_machine

@@ -31,8 +31,8 @@ TERMINAL_ONLY = (
     "node/app/hosting.py", "node/app/lobby_console.py", "node/app/run.py", "node/app/standby.py",
     "node/app/verdict.py", "node/settings/table_arguments.py:with_preset",
     "node/control/control_socket.py:_connect", "node/network/diagnostics.py:_check_bluetooth",
-    "node/game/one_roll.py:parse_bet", "node/bots/simulation.py", "node/proofs/audit.py:audit_file",
-    "node/game/craps/bet_grammar.py", "node/game/craps/bet_parser.py", "node/control/commands.py",
+    "node/bots/simulation.py", "node/proofs/audit.py:audit_file",
+    "node/control/commands.py",
     "node/results/standings_text.py:standings_text", "node/results/standings_text.py:results_text",
     # Command lines of child processes, parts of hints, and comments in the configuration file.
     "node/app/demo_table.py", "node/app/servers.py:handle", "node/errors.py:install_hint",
