@@ -103,11 +103,11 @@ class CatchUpRun:
     def _should_drop(self, sender: int, to: int, data: bytes) -> bool:
         if data[0] == FrameType.GET_ANCHOR:
             return not self._state_sync
-        return (
-            sender in (DROPPED, TOGGLING)
-            and to in (OFFLINE, NEWCOMER)
-            and data[0] in SYNC_RESPONSES
-        )
+        if to not in (OFFLINE, NEWCOMER) or data[0] not in SYNC_RESPONSES:
+            return False
+        # Block sync might otherwise start with host 0, and never ask the corrupting peer.
+        has_met_corruption = bool(self.table.network.counts.faults)
+        return sender in (DROPPED, TOGGLING) or (sender == 0 and not has_met_corruption)
 
     @property
     def height(self) -> int:
