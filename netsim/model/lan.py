@@ -13,7 +13,7 @@ from unittest.mock import patch
 import psutil
 import trio
 
-from netsim.model.virtual_sockets import HOST, VirtualNetwork
+from netsim.model.virtual_sockets import HOST, WILDCARD, VirtualNetwork
 from node.network import interfaces, mdns
 from node.network.mdns import DiscoveredTable
 from transport.base import Address
@@ -60,6 +60,9 @@ class VirtualLan:
     @contextmanager
     def _hold_port(self, address: Address, *, was_used: bool) -> Iterator[None]:
         del was_used  # A simulated connection leaves nothing behind.
+        own_hosts = WILDCARD, "::", self._network.current_address(HOST.get())
+        if not (address.is_loopback or address.host in own_hosts):
+            raise OSError(errno.EADDRNOTAVAIL, "Cannot assign requested address")
         if (HOST.get(), address.port) in self._network.listeners:
             raise OSError(errno.EADDRINUSE, "Address already in use")
         yield
