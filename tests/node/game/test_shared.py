@@ -17,6 +17,7 @@ GAME_SPECIFIC = (
     "node/game/sicbo",
     "node/bots/strategies/craps.py",
     "node/bots/strategies/sicbo.py",
+    "node/views/calls.py",  # Only craps has matches, whose calls are about the point.
     "node/web/state/feed.py",  # The web UI shows the puck.
 )
 GAME_TERMS = re.compile(

@@ -49,8 +49,9 @@ async def play(player: Player) -> str:
     """Let one roll decide a Field bet, which changes the stack. Return the table's id."""
     before = (await player.view()).rolls
     await player.control.submit((Sit(0),))
-    bets = PlaceBet(0, CrapsBet.PASS, 0, 10), PlaceBet(0, CrapsBet.FIELD, 0, 50)
-    await submit_all(player.control, *bets)
+    if not (await player.view()).own.bets:  # A continued game may still have its point.
+        await submit_all(player.control, PlaceBet(0, CrapsBet.PASS, 0, 10))
+    await submit_all(player.control, PlaceBet(0, CrapsBet.FIELD, 0, 50))
     await roll(player)
     return (await player.view(lambda view: view.rolls > before)).chain
 
