@@ -151,7 +151,7 @@ release-fuzz:
 	$(MAKE) fuzz SECONDS=240
 
 # The long suites. docs/testing.md says after which changes to run each.
-.PHONY: mutants planted-bugs lids twins soak floods stopping catch-up evening torture crash-points fuzz growth bench
+.PHONY: mutants planted-bugs lids twins soak floods stopping catch-up full-lobby torture crash-points fuzz growth bench
 
 # Mutation testing: disable each check in turn and expect a test to fail. ONLY selects areas or modules.
 mutants: $(VENV)/.dev
@@ -193,8 +193,8 @@ catch-up: $(VENV)/.dev
 	$(STRESS) catch-up --seed $(NEW_SEED)
 
 # 24 programs go from a full lobby through Play again and Continue.
-evening: $(VENV)/.dev
-	$(STRESS) evening --seed $(NEW_SEED)
+full-lobby: $(VENV)/.dev
+	$(STRESS) full-lobby --seed $(NEW_SEED)
 
 # Kill node processes and inject disk and clock faults. The next run continues with new rounds.
 torture: $(VENV)/.dev

@@ -1,4 +1,4 @@
-"""The crowd benchmark plays a whole evening with a few phones. `make bench` runs all modes."""
+"""The crowd benchmark runs from start to end with a few phones. `make bench` runs all modes."""
 
 import json
 import subprocess
@@ -20,7 +20,7 @@ def run_phases(*options: str) -> dict[str, Any]:
     return {line["phase"]: line for line in map(json.loads, run.stdout.splitlines())}
 
 
-def test_crowd_benchmark_plays_an_evening_without_a_loss() -> None:
+def test_crowd_benchmark_runs_to_its_end_without_a_loss() -> None:
     options = "--guests", "3", "--rolls", "2", "--seconds", "0.2", "--suspend", "0.5", "--finish"
     phases = run_phases("--bare", *options)
     for phase in "play", "suspend", "restart", "play again":

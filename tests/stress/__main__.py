@@ -29,8 +29,8 @@ from tests.stress.catch_up import BLOCKS, CatchUpRun
 from tests.stress.continue_crashes import run_continue_sweeps
 from tests.stress.crash_points import run_play_sweeps
 from tests.stress.crash_recovery import FLIPS, plan_faults, run_round
-from tests.stress.evening import play_evening
 from tests.stress.flood import FLOOD_MIB_MAX, FloodRun
+from tests.stress.full_lobby import play_three_tables
 from tests.stress.groups import GroupRun
 from tests.stress.lids import SERIES
 from tests.stress.stopping import STRATEGIES, StoppingRun
@@ -226,16 +226,16 @@ def groups(seeds: int, first: int, founders: int) -> None:
     click.echo(f"no violation: {_format_counts(totals)}")
 
 
-@stress.command("evening")
+@stress.command("full-lobby")
 @click.option("--seed", type=int, default=0, show_default=True, help="Seed of the simulation.")
-def evening(seed: int) -> None:
+def full_lobby(seed: int) -> None:
     """Take 24 programs through Play again and Continue.
 
     They start from a full lobby. All must get to each table with their stacks, by one click each.
     """
     os.environ[upnp.DISABLE_VARIABLE] = os.environ[NO_PUBLIC_SERVERS_VARIABLE] = "1"
-    with tempfile.TemporaryDirectory(prefix="evening-") as root, _exit_on_failure(f"seed {seed}"):
-        run_simulated(partial(play_evening, Path(root), click.echo), str(seed))
+    with tempfile.TemporaryDirectory(prefix="lobby-") as root, _exit_on_failure(f"seed {seed}"):
+        run_simulated(partial(play_three_tables, Path(root), click.echo), str(seed))
 
 
 @stress.command("lids")
@@ -314,7 +314,7 @@ def _exit_on_failure(
 def _require_linux() -> None:
     if not IS_LINUX:
         raise click.UsageError(
-            "this stress test needs Linux; catch-up, evening, groups, lids, stopping and twins "
+            "this stress test needs Linux; catch-up, full-lobby, groups, lids, stopping and twins "
             "do not"
         )
 

@@ -141,7 +141,7 @@ def forged_move() -> str:
 
 
 @dataclass(frozen=True)
-class Evening:
+class LidRun:
     """What has happened in a run. `fate` says what became of the game, and of a closed roll."""
 
     events: Sequence[TraceEvent]
@@ -153,7 +153,7 @@ class Evening:
         return [e.ms for e in self.events if e.kind == kind and text in e.text and e.ms >= from_ms]
 
 
-def play(text: str, until_ms: int | None = None) -> Evening:
+def play(text: str, until_ms: int | None = None) -> LidRun:
     """Run a scenario from `party`.
 
     Raises:
@@ -177,7 +177,7 @@ def play(text: str, until_ms: int | None = None) -> Evening:
     if result.violation is not None:
         raise InvariantViolationError(f"{result.violation.describe()}\n{text}")
     fates = (fate for counter, fate in _FATES.items() if result.counters.get(counter))
-    return Evening(result.traces, result.faults, next(fates, "not moved"))
+    return LidRun(result.traces, result.faults, next(fates, "not moved"))
 
 
 @dataclass(frozen=True)

@@ -1,4 +1,4 @@
-"""An evening of a full hall at real nodes, from the lobby to the second game."""
+"""Real nodes serve a full hall of phones, from the lobby to the second game."""
 
 from collections.abc import Sequence
 from contextlib import closing

@@ -1,6 +1,6 @@
-"""24 whole programs play an evening on the simulated operating system (PROTOCOL 15.4).
+"""24 programs play at three tables in a row on the simulated operating system (PROTOCOL 15.4).
 
-They start from a full lobby, play again, and continue after a third of the validators are lost.
+They start from a full lobby, press Play again, and press Continue after losing their quorum.
 Each player clicks at most once for each table, and nobody answers a join request. A computer that
 is left behind therefore ends the run with `trio.TooSlowError`.
 """
@@ -24,7 +24,7 @@ VALIDATORS = 20
 PASS = 1
 
 
-async def play_evening(root: Path, report: Callable[[str], None]) -> None:
+async def play_three_tables(root: Path, report: Callable[[str], None]) -> None:
     """Play with data directories in `root`, and `report` each table. Raises `AssertionError`."""
     async with party(root) as group:
         players = [
