@@ -283,7 +283,7 @@ class TableWithFollowers(SimulatedTable):
         return (self.network.counts.bytes - before) / BETS
 
     def seat_everybody(self) -> None:
-        """Seat the players of all further computers, one after the other."""
+        """Seat the players of all further computers, and wait for each seat."""
         for player in range(PLAYERS, len(self.nodes)):
             self.submit_and_wait(player, Sit(0))
         self.run_until(self._is_dealt_and_idle)

@@ -25,7 +25,7 @@ from transport.base import Address
 VALUE = bytes(16)
 """Approximately the size of an encoded bet."""
 BATCH_PUTS_MAX = 512
-"""So many puts fit into one HTTP/2 frame of 16 KiB."""
+"""The most puts in a batch, which must fit into one HTTP/2 frame of 16 KiB."""
 
 # HTTP/2 (RFC 9113): frame types, flags, and the start of a connection.
 DATA, HEADERS, RST_STREAM, SETTINGS, PING, GOAWAY, WINDOW_UPDATE = 0, 1, 3, 4, 6, 7, 8

@@ -58,7 +58,7 @@ class FounderAttack:
     Attributes:
         behavior: The kind of cheating.
         fail: Ends the run if one of them signs a false start. The node would handle an exception.
-        on_keep: Is told of each signed table that a `late-move` keeps.
+        on_keep: Called with each signed table that a `late-move` keeps.
         frames: How many messages the attack has withheld or changed.
         forged: The table that a `forged-move` offers in place of the node's own.
     """

@@ -294,8 +294,8 @@ class Coalition(HonestStrategy):
 def _valid_rival(adversary: Adversary, header: Header, body: Body) -> bytes | None:
     """Return the proposal of a valid block for the same view, whose time is 1 ms later.
 
-    The block is built anew, because the state after it can depend on its time. The result is None
-    if the adversary's node no longer has the parent's state.
+    This builds a new block, because the state after a block can depend on its time. The result is
+    None if the adversary's node no longer has the parent's state.
     """
     execution = adversary.replica._epoch.execution  # noqa: SLF001  (the adversary's own node)
     parent, time_ms = BlockHash(Digest(header.parent_hash)), header.time_ms + 1

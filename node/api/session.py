@@ -25,7 +25,7 @@ _ROLL_IS_COMING = frozenset({
 
 
 class RefusedError(OperatorError):
-    """The table or its rules refuse a request. The message says why, and the game goes on."""
+    """The table or its rules refuse a request. The message says why. The game is not affected."""
 
 
 def require_accepted(table: OpenTable, receipts: Sequence[Receipt]) -> None:

@@ -1,4 +1,4 @@
-"""Who plays together, and how they get from one table to the next (PROTOCOL 15).
+"""Admit players to a group, and move the group from one table to the next (PROTOCOL 15).
 
 Three folders hold the decisions. They do no networking and read no clock.
 

@@ -97,7 +97,7 @@ def distinct_games(tables: Iterable[DiscoveredTable]) -> tuple[DiscoveredTable, 
     All advertisements of a running game are duplicates, because every member advertises it and any
     of them can take a join request. Advertisements of a lobby are duplicates only if their invites
     are equal. A lobby has one host, so a differing invite may be forged, and must not hide the real
-    one. Tables with another rules version come last, and are told apart only by their names.
+    one. Tables with another rules version come last, and only their names distinguish them.
     """
     games: dict[object, DiscoveredTable] = {}
     for table in sorted(tables, key=lambda table: table.invite is None):

@@ -37,7 +37,7 @@ class StickmanCall(msgspec.Struct, frozen=True):
 
     Attributes:
         kind: The key of its sentence in the catalog's section `plain.calls`.
-        name: The player whom it is about, or "".
+        name: The nickname in the sentence, or "".
         n: The sentence's number of chips, wins or players, or the face of a die; or 0.
     """
 
@@ -186,7 +186,7 @@ def _pair(moment: _Moment) -> StickmanCall | None:
 
 
 def _sides(moment: _Moment) -> StickmanCall | None:
-    """Return who is on the point and who is on 7, unless somebody is on both."""
+    """Return a call about the bets on the point and on 7, unless a player has bet on both."""
     players = moment.view.players
     if len(players) > RAIL_PLAYERS:  # The pages of a crowd get the bets at different times.
         return None

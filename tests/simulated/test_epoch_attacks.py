@@ -101,7 +101,7 @@ def test_replayed_messages_from_earlier_epochs_are_harmless(seed: int) -> None:
     def replay() -> None:
         # Resend each frame from its original sender, and also from member 3. A dealing or a
         # draft is never forwarded, so that would rightly count as a fault of this honest member.
-        # So would a dealing that reaches another member than the one for whom it is encrypted.
+        # So would a dealing that is encrypted for one member and reaches another.
         sample = network.rng.sample(list(sent_frames.items()), min(len(sent_frames), 40))
         for frame, (host, to) in sample:
             is_direct = frame[0] in {FrameType.DEAL, FrameType.DRAFT}

@@ -89,7 +89,7 @@ class GroupMessages:
                 self._told_ms.setdefault(told, self._tables.now_ms())
 
     def _check_move(self, host: int, table: Table) -> None:
-        """Check that an honest node does not move to a table that it was told is void."""
+        """Check that an honest node does not move to a table that was reported to it as void."""
         tables, now_ms = self._tables, self._tables.now_ms()
         for signer in tables.needed_hosts(table.descriptor):
             told_ms = self._told_ms.get((host, signer, table.chain_id), now_ms)

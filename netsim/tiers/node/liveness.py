@@ -29,7 +29,7 @@ from node.web.api.requests import GetReport
 TIMER_LATE_MS = 20_000
 """How long an expired game timer may wait while a quorum is linked.
 
-A table drops a lost validator only after two minutes, and must not stand still until then.
+A table drops a lost validator only after two minutes, and must keep playing in the meantime.
 """
 
 

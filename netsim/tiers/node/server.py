@@ -259,7 +259,7 @@ class Visitor(PhoneGuest):
 
     @override
     async def _start_games(self, phone: Phone) -> None:
-        """Tap Start or Again now and then. After healing, tap only if no countdown is owed.
+        """Tap Start or Again at intervals. After healing, tap only if no countdown is owed.
 
         A server owes one to a phone in its lobby, and to the players of a finished match.
         """

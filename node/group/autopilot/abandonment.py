@@ -4,9 +4,9 @@ from node.game.game_clock import MINUTE_MS, OVERTIME_MS
 from node.game.params import GameParams
 
 EMPTY_MS = 60_000
-"""How long a game goes on without a connected player. That outlasts a restart or a tunnel."""
+"""A game ends after this time without a connected player. A restart or a lost signal is shorter."""
 IDLE_MS = 300_000
-"""How long a game goes on after a roll was due, if its connected players do not play."""
+"""A game ends this long after a roll was due, if its connected players do not play."""
 ROLLS_PER_HAND = 12
 """The rolls that a match's time limit allows for each hand. The average hand has 8.5."""
 

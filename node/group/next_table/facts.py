@@ -82,7 +82,7 @@ def present_members(
 class Quorum(msgspec.Struct, frozen=True, kw_only=True):
     """Which validators of a table a node can reach, by identity key.
 
-    A link counts once it has delivered a presence, because only that says whether the peer votes.
+    A link counts once it has delivered a presence, which shows if the peer is voting.
 
     Attributes:
         needed: How many validators make a quorum.
@@ -234,7 +234,7 @@ class TableFacts(msgspec.Struct, frozen=True, kw_only=True):
         has_removed_needed_validator: The player has removed a validator that the table cannot vote
             out, and it is time to stop voting (PROTOCOL 15.7).
         cannot_vote: This node is the only validator, and must not vote (PROTOCOL 9.2).
-        is_halted: The replica has found a fault, and stands still for good.
+        is_halted: The replica has stopped permanently, because it has found a fault.
         has_lost_records: This node may have voted without having a record of it.
         has_closed_roll: A notarized block has closed the bets for a roll that is not settled.
         is_paused: A player has paused the game.
@@ -310,7 +310,7 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         group: The group id.
         own: This computer.
         roster: The devices that its player has approved or removed.
-        people: Who is who, according to the group's stored results.
+        people: The person behind each device, according to the group's stored results.
         links: The open links, oldest first.
         known_name: Returns the name under which the player knows the computer with an identity
             key, or "" for an unknown or removed one.

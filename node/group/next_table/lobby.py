@@ -126,7 +126,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         voiders: Returns the identity keys of the founders who have made a table void.
         may_sign: False while it is too early for this node to sign any table.
         devices: Those that would play in a new game, and are marked if they are new.
-        members: Those of an unfinished game. A table that continues it removes whom it bars.
+        members: Those of an unfinished game. A table that continues it removes the barred ones.
         validators: The identity keys of the stopped table's validators.
         gone_ahead: The identity keys of the computers that have just founded a full table.
     """
@@ -159,7 +159,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return self.click
 
     def entries_among(self, key_ids: Collection[bytes]) -> tuple[Entry, ...]:
-        """Return the devices with these key ids that may be barred only if the player is told."""
+        """Return the devices with these key ids that may be barred only after a warning."""
         by_others = {*key_ids}.difference(self.facts.roster.removed_ids)
         return _entries_among((*self.facts.roster.entries, *self.members), by_others)
 
@@ -337,7 +337,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
         If the new table follows an earlier game, the result also includes approved computers that
         are still at the old table or have agreed to the same rules. Once a move is drafted, it no
-        longer waits for one that returns, because a founder may have left the old table for good.
+        longer waits for one that returns, because a founder may already have left the old table.
         """
         click, roster = self.required_click, self.facts.roster
         shown = (c for c in click.screen.computers if not roster.is_removed(c.identity))
@@ -477,7 +477,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return params is not None and not self.differences(table, params)
 
     def _agreed_params(self, draft: Descriptor) -> GameParams | None:
-        """Return the parameters of `draft` if it has the click's terms and bars whom it must."""
+        """Return the parameters of `draft` if it has the click's terms and bars the right keys."""
         terms = self.required_click.terms
         if not has_rules(draft, terms):
             return None

@@ -206,7 +206,7 @@ def _notes(lobby: Lobby, screen: Screen) -> list[Text]:
     """Return the warnings to show before the player agrees to start the table on `screen`.
 
     The warnings point out unknown computers, a table at which only some computers vote, people
-    whom another player has removed, and unexpected opening stacks.
+    removed by another player, and unexpected opening stacks.
     """
     roster, people, texts, strangers = lobby.facts.roster, lobby.facts.people, [], []
     shown = lobby.click.screen.all_computers if lobby.click else ()

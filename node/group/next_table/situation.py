@@ -31,7 +31,7 @@ that long before it dials (`backoff.DIRECT`).
 
 
 class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
-    """Where a node stands on its way to the next table. It is valid until the machine's next step.
+    """The inputs for one step of the machine, and the conclusions that follow from them.
 
     Attributes:
         state: The machine's state.
@@ -125,7 +125,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Return the node's signatures, without those that a failed move lets it take back.
 
         It voids its signature once a quorum is back at the table. A quorum that votes without it
-        frees it of any other signature too, because the table then goes on whether it votes or not.
+        frees it of any other signature too, because the table then no longer needs its vote.
         """
         signatures = self.signatures
         if self.is_leaving or not signatures.has_left:
@@ -323,7 +323,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def agreed_offer(self) -> Offer | None:
         """The offer that a latecomer accepts without a further click, or None.
 
-        So many founders must offer the table that one of them is honest. The latecomer's nonce is
+        More than f founders must offer the table, so that one is honest. The latecomer's nonce is
         not in the descriptor, so a cheater could show an old table, or one that it has withheld
         from the other founders.
         """
@@ -337,7 +337,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def lapse_reason(self, chosen: Offer) -> Reason | None:
         """Return why the node must stop asking for a seat, or None if it may go on.
 
-        It goes on while the inviter has no link, because that may be moving to the chosen table.
+        A lost link to the inviter is no reason, because the inviter may be moving to that table.
         """
         facts, own = self.facts, self.own_branch.chain_id
         if chosen.chain_id > own and any(  # The two would swap tables, so the lower id stays.

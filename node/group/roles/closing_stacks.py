@@ -23,7 +23,7 @@ class ClosingStacks:
         self._opening: tuple[People, dict[str, int]] | None = None
 
     def counts_as(self, identity: bytes, name: str) -> str:
-        """Return the name of the person for whom a device counts in this table's game."""
+        """Return the name under which a device counts in this table's game."""
         game = self._runtime.table.descriptor.continues or self._chain_id
         return self._group.results.people(self._group.id).name_of(identity, name, game)
 

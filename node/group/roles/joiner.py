@@ -128,7 +128,7 @@ class Joiner:
         raise OperatorError(Text("only_host_opens_hall"))
 
     def read_facts(self, links: Sequence[PeerLink], /) -> JoinerFacts:
-        """Return whom this node asks. Raises `OperatorError` if its lobby has invalid rules."""
+        """Return the facts about the host. Raises `OperatorError` if its rules are invalid."""
         group, host = self._group, heard_on(links).get(self._invite.host)
         self._host = host or self._host
         for lobby in host.hosted if host else ():

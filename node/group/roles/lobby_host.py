@@ -132,7 +132,7 @@ class LobbyHost:
         return None
 
     def close(self) -> None:
-        """End `run`. The computers in the lobby are told not to wait for a restart."""
+        """End `run`, which tells the computers in the lobby not to wait for a restart."""
         self._until_closed.cancel()
 
     async def _dismiss_joiners(self) -> None:

@@ -87,7 +87,7 @@ class StallWatch:
             self._patience = SLOW_ABSENT_SECONDS
 
     def _is_worth_asking(self) -> bool:
-        """Return True if a game has stood still for so long that its player should be asked."""
+        """Return True if a game has stalled for long enough to ask the player about it."""
         runtime, now = self._runtime, trio.current_time()
         if runtime.replica.final.membership.has_ended or now < runtime.mesh.woke_at + STALL_SECONDS:
             return False

@@ -27,7 +27,7 @@ from node.recording.notes import (
     pack_slots,
 )
 from node.replica.effects import BlockExecuted
-from node.runtime.surroundings import Tally
+from node.runtime.sampling import Tally
 from node.texts import some_names
 from node.web.api.live import LiveSessions
 from node.web.http.budget import Part

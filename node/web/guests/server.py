@@ -43,7 +43,7 @@ from node.network.interfaces import (
 from node.replica.membership import Membership
 from node.results.game_report import Excerpts
 from node.runtime.events import GroupChanged
-from node.runtime.surroundings import Tally
+from node.runtime.sampling import Tally
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.system import raise_open_files_limit
 from node.texts import Text
@@ -141,7 +141,7 @@ class Guest(Visitor, frozen=True, kw_only=True):
 
 
 class GuestServer(BaseServer):
-    """Shows the table to the guests whom the `Admission` admits, and forwards their actions.
+    """Shows the table to the admitted guests, and forwards their actions.
 
     It serves them until the node returns to the app's Home screen.
 

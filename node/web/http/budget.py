@@ -44,8 +44,8 @@ the scheduler and the steps of the replica (`bench.crowd`).
 YIELD_SECONDS_MAX = 0.25
 """The longest wait in `Budget.yield_to_seats`. A seat that floods always waits for a turn."""
 QUIET_PASSES = 8
-"""Within so many passes of the scheduler, a message gets from its socket into the queue for a turn,
-and from its turn to the replica.
+"""The most scheduler passes that a message needs from its socket into the queue for a turn, and
+from its turn to the replica.
 """
 TURN_SECONDS = 0.000_05
 """What a turn costs in the scheduler, outside the steps that are timed."""

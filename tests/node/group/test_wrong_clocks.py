@@ -34,7 +34,7 @@ SetClocks = Callable[[int], None]
 
 @asynccontextmanager
 async def party_with_clocks(root: Path) -> AsyncIterator[tuple[Party, SetClocks]]:
-    """Yield a party, and a function that puts all clocks so many days ahead of the true time."""
+    """Yield a party, and a function that sets by how many days all clocks are ahead."""
     true_ns = time.time_ns
     with pytest.MonkeyPatch.context() as patch:
 

@@ -1,4 +1,4 @@
-"""The members of a table, as bare runtimes. `node.api.local_table` starts whole nodes."""
+"""The members of a table, as bare runtimes. `node.api.local_table` starts `Node` objects."""
 
 import contextlib
 from collections.abc import AsyncIterator, Callable, Sequence

@@ -1,4 +1,4 @@
-"""Notes on a node's surroundings: lost packets, its computer's network, and its own warnings."""
+"""Samples for a node's recording: lost packets, its computer's network, and its own warnings."""
 
 import math
 from collections import Counter
@@ -109,9 +109,7 @@ class _Sampler:
             self._record(Packets(peer, *added))
 
 
-async def watch_surroundings(
-    runtime: ProtocolRuntime, quotes: LogQuotes, record: RecordNote
-) -> None:
+async def record_samples(runtime: ProtocolRuntime, quotes: LogQuotes, record: RecordNote) -> None:
     """Take a sample every `SAMPLE_SECONDS`, and record what is notable, until cancelled."""
     sampler = _Sampler(runtime, record)
     try:
