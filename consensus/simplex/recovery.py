@@ -50,7 +50,7 @@ def resume(
             block_digest = Digest(final.hash)
             finalization = QuorumCertificate(FINALIZE, final.view, block_digest, final.certificate)
             views.on_finalized(chain.final, finalization)
-    _restore_open(chain, views, logged, epoch)
+    _restore_open(chain, logged, epoch)
     for vote in recovered.votes:
         if vote.epoch == epoch and vote.view > chain.final.view:
             _restore_vote(chain, views, vote, me)
@@ -72,7 +72,7 @@ def _parse(record: BlockLogged) -> Block:
     return block
 
 
-def _restore_open(chain: Chain, views: Views, logged: dict[bytes, BlockLogged], epoch: int) -> None:
+def _restore_open(chain: Chain, logged: dict[bytes, BlockLogged], epoch: int) -> None:
     """Add the stored non-final blocks of this epoch to the chain."""
     for record in sorted(logged.values(), key=lambda block: block.view):
         if record.view > chain.final.view:

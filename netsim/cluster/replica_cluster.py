@@ -178,10 +178,6 @@ class ReplicaCluster:
         """Return the private identity key of a genesis member or newcomer."""
         return self._keys[index][1]
 
-    def nickname_of(self, index: int) -> str:
-        """Return the nickname of a host's player."""
-        return (*self._members, *self.newcomers)[index].nickname
-
     def admission_of(self, index: int) -> Admit:
         """Return the operation that asks the table to admit newcomer `index`.
 
