@@ -235,8 +235,9 @@ class Mempool:
     def _is_new(self, action: Action) -> bool:
         """Return True if the action's sequence number is unused and in the accepted window.
 
-        An action also replaces a larger one with its number. A cheater could otherwise make one
-        validator insist on an action for which the leaders have no room (PROTOCOL 12.5).
+        An action also replaces a larger one with its number (PROTOCOL 11.8). A cheater could
+        otherwise make one validator insist on an action for which the leaders have no room
+        (PROTOCOL 12.5).
         """
         if action.player >= len(self._final_members):
             return False  # this node has not finalized the player's admission yet

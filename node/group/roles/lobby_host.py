@@ -300,8 +300,8 @@ class LobbyHost:
     def switch_to_internet(self) -> None:
         """Let players also join through internet relays, and list these in the invite.
 
-        Open links and old invites stay valid (PROTOCOL 15.2). Raises `OperatorError` if the game
-        has already started, or if `internet_offer` raises it.
+        PROTOCOL 15.2 allows this in an open lobby. Open links and old invites stay valid. Raises
+        `OperatorError` if the game has already started, or if `internet_offer` raises it.
         """
         if self.driver.next_table is not None:
             raise OperatorError(Text("game_already_started"))
