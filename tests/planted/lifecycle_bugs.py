@@ -110,7 +110,7 @@ def _sole_validator(patcher: Patcher) -> None:
     patcher.patch(membership, "VALIDATORS_MIN", 1)
 
 
-@bug("flat-stakes", rule="validity", scenario="short-match", seeds=3)
+@bug("flat-stakes", rule="validity", scenario="short-match", seeds=12)
 def _flat_stakes(patcher: Patcher) -> None:
     """A match keeps the limits of its first hand."""
     patcher.patch(shared_state, "rules_in_hand", lambda rules, _hand: rules_in_hand(rules, 1))

@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Sequence
 from contextlib import suppress
 from copy import deepcopy
+from itertools import product
 from random import Random
 from typing import TypeVar
 
@@ -296,8 +297,11 @@ class GroupRun:
                 applicant = replace(
                     applicant, opening_stack=random.choice((10_000,) * 3 + (99_000,))
                 )
-                for approver in self._hostile:
-                    self._cluster.admit(victim.at.table, approver.identity, applicant)
+                # The attacker also approves each waiting applicant, but with more chips.
+                waiting = admission_facts.membership.join_requests
+                inflated = [replace(each.member, opening_stack=99_000) for each in waiting]
+                for approver, member in product(self._hostile, (applicant, *inflated)):
+                    self._cluster.admit(victim.at.table, approver.identity, member)
         if victim.host == liar.identity:
             shown = (sender, *(node.own for node in self._some(self._cluster.nodes, 0.4)))
             stacks = tuple(random.choice((10_000,) * 5 + (99_000,)) for _ in shown)
