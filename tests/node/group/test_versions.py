@@ -4,15 +4,24 @@ from pathlib import Path
 
 import pytest
 import trio
-from msgspec.structs import replace
+from msgspec.structs import astuple, replace
 
+from consensus.encoding import DecodeError, encode
 from node.cli.main import run_command
 from node.game.params import GameParams, encode_params
-from node.group.presence import parse_presence
+from node.group.presence import (
+    Computer,
+    Presence,
+    SignedRequest,
+    parse_presence,
+    parse_presence_of_other_rules,
+    presence_frame,
+)
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.replica.genesis import RULES_VERSION
 from node.storage.config import Config, DataDir
-from node.storage.keystore import VERSION, credentials_of
+from node.storage.keystore import VERSION, Keys, credentials_of
+from node.storage.table_file import member_of
 from node.terminal.status_text import waiting_changes
 from node.terminal.table_text import member_notices
 from node.texts import as_clause
@@ -32,6 +41,13 @@ from transport.endpoint import LinkListener
 from transport.link import Link
 
 NEWER_RULES = (RULES_VERSION + 1, 9, 0, 0)
+REQUEST_OF_0_5_0 = bytes.fromhex(
+    "8d981883845820f9a7ff645447ba551d0196035a27269d89f989175a28b57aa6fb37ee199643ea5820c045685bd58e"
+    "e88cae049d0702e667766a4a4564c8723ce58f4a79327335fd17582006da66d91d6d0e0591e637cc9172113a2745d5"
+    "ffdf8a6d4921df7bbb5f8113346362656e800158200000000000000000000000000000000000000000000000000000"
+    "0000000000008080800080808081824000507373737373737373737373737373737380800000000040808000400080"
+)
+"""The frame with which release 0.5.0 reports its version for "ben", with the secret `b"s" * 16`."""
 OLD, NEW, CLAIMED = (12, 0, 3, 0), (12, 0, 3, 1), (12, 65_535, 0, 0)
 
 
@@ -119,6 +135,47 @@ async def test_other_rules_are_reported_only_for_holders_of_the_invite(
             "different versions of BitCraps cannot play together: "
             "ben does not have the same version as Ann"
         )
+
+
+@pytest.mark.slow
+async def test_host_is_told_about_an_invited_player_whose_request_has_another_format(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann = await group.player("Ann")
+        invite = parse_invite(await ann.host())
+        for secret, is_told in (b"s" * 16, False), (invite.secret, True):
+            peer = await visit(group.nursery, invite, "ben", version=(18, 0, 5, 0))
+            await peer.link.send([REQUEST_OF_0_5_0.replace(b"s" * 16, secret)])
+            (answer,) = (await peer.hear(lambda presence: presence.answer)).answer
+            assert answer.refusal == OTHER_RULES_REFUSAL
+            warning = english((await ann.lobby()).warning)
+            assert ("ben does not have the same version as Ann" in warning) == is_told
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        pytest.param(b"ben", b"b\x1bn", id="invalid name"),
+        pytest.param(b"\xf9\xa7", b"\xf9\xa8", id="another sender"),
+        pytest.param(b"\x81\x82\x40\x00", b"\x80", id="no request"),
+        pytest.param(b"\x50" + b"s" * 16, b"\x00", id="a number as secret"),
+        pytest.param(b"\x50" + b"s" * 16, b"\x51" + b"s" * 17, id="long secret"),
+    ],
+)
+def test_request_in_another_format_is_still_checked(old: bytes, new: bytes) -> None:
+    ben = Keys(b"ben".ljust(32)).identity.public_key
+    assert parse_presence_of_other_rules(REQUEST_OF_0_5_0, ben).secret == b"s" * 16
+    with pytest.raises(DecodeError):
+        parse_presence_of_other_rules(REQUEST_OF_0_5_0.replace(old, new), ben)
+
+
+def test_request_of_this_version_can_be_read_after_a_change_of_format() -> None:
+    own = Computer(member_of(KEYS[0], "Ann"))
+    request = Presence(own, requests=(SignedRequest(b""),), secret=b"s" * 16)
+    frame = presence_frame(request)[:1] + encode((*astuple(request), "a further field"))
+    read = parse_presence_of_other_rules(frame, own.identity)
+    assert (read.sender.member.nickname, read.secret) == ("Ann", request.secret)
 
 
 @pytest.mark.slow
