@@ -351,7 +351,7 @@ def join(
                 )
             if not invite:
                 raise OperatorError("give the invite that the server's log shows at its start")
-            first = read_invite(invite, ())
+            first = _read_cluster_invite(invite)
         last = _last_served(data_dir, keys, first.group)
         settings = Unattended(
             games_kept=keep_games, guest_port=guest_port or 0, cluster_secret=secret
@@ -377,6 +377,16 @@ def join(
             node.join(config, target)
 
     _run(data_dir, keys, options, begin)
+
+
+def _read_cluster_invite(arguments: tuple[str, ...]) -> Invite:
+    """Like `read_invite`, but accept an older version's, because an update changes no command."""
+    try:
+        return read_invite(arguments)
+    except OtherRulesError as error:
+        if not error.is_older:
+            raise
+        return error.invite
 
 
 def _node_nickname(_user_name: str | None) -> str:

@@ -79,10 +79,10 @@ class Invite(Record, frozen=True):
 class OtherRulesError(OperatorError):
     """The invite is well-formed, but comes from a program with a different `RULES_VERSION`."""
 
-    def __init__(self, message: Wording, invite: Invite) -> None:
+    def __init__(self, message: Wording, invite: Invite, *, is_older: bool) -> None:
         """Keep `invite`, so that the player can tell its sender that the rules versions differ."""
         super().__init__(message)
-        self.invite = invite
+        self.invite, self.is_older = invite, is_older
 
 
 def format_invite(invite: Invite) -> str:
@@ -145,7 +145,7 @@ def _decode_invite(version: int, text: str) -> Invite:
         invite = _decode_fields(text)
     except OperatorError:
         raise OperatorError(message) from None
-    raise OtherRulesError(message, invite)
+    raise OtherRulesError(message, invite, is_older=is_older)
 
 
 def _decode_fields(text: str) -> Invite:
