@@ -192,9 +192,15 @@ def test_invite_with_a_valid_checksum_and_an_invalid_field_is_rejected(
         parse_invite(format_invite(msgspec.structs.replace(parse_invite(INVITE), **changes)))
 
 
-@pytest.mark.parametrize(("step", "advice"), [(-1, "ask the host to"), (1, "you need to")])
+@pytest.mark.parametrize(
+    ("step", "advice"),
+    [
+        (-1, "ask the host to update BitCraps, and to send you a new invite"),
+        (1, "you need to update BitCraps"),
+    ],
+)
 def test_invite_for_other_rules_says_who_must_update(step: int, advice: str) -> None:
-    with pytest.raises(OperatorError, match=f"{advice} update BitCraps"):
+    with pytest.raises(OperatorError, match=advice):
         parse_invite(INVITE.replace(INVITE_PREFIX, f"bitcraps{RULES_VERSION + step}:"))
 
 
