@@ -311,7 +311,7 @@ def _halves_swap(patcher: Patcher) -> None:
     patcher.patch(Situation, "is_welcome", True)
 
 
-@bug("podium-left", rule="reopened", scenario="one-half-finishes", seeds=3)
+@bug("podium-left", rule="reopened", scenario="one-half-finishes", seeds=8)
 def _podium_left(patcher: Patcher) -> None:
     """A computer that has finished a match is offered a branch that still plays it."""
     patcher.patch(Meeting, "is_offered", property(lambda self: self.is_rival and self.lead >= 0))
