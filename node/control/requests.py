@@ -12,6 +12,7 @@ from msgspec import Meta
 
 from node.control.api import ALL_FIELDS, Caller, Request, Routes
 from node.errors import OperatorError
+from node.game.operations import Roll
 from node.game.receipts import Receipt
 from node.group.next_table.commands import Cancel, Reconsider
 from node.lifecycle.node import Hosting, Joining
@@ -168,11 +169,13 @@ class Submit(Request, frozen=True):
     operations: Annotated[tuple[AnyOperation, ...], Meta(max_length=OPERATIONS_MAX)]
 
     async def handle(self, caller: Caller) -> tuple[tuple[int, Receipt], ...]:
-        runtime = (await caller.node.at_table()).runtime
+        table = await caller.node.at_table()
         caller.charge(len(self.operations))
-        if runtime.departure.is_leaving:
+        if table.group.let_taps_pass and any(type(each) is Roll for each in self.operations):
+            await table.group.let_taps_pass()
+        if table.runtime.departure.is_leaving:
             raise OperatorError(Text("leaving_table"))
-        answers = await runtime.submit(self.operations)
+        answers = await table.runtime.submit(self.operations)
         return tuple((answer.height, answer.receipt) for answer in answers)
 
 

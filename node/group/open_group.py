@@ -7,7 +7,7 @@ roster (the devices that the player approved or removed), the queue of join requ
 import logging
 import math
 import os
-from collections.abc import Callable, Collection, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Collection, Mapping, Sequence
 from typing import Protocol
 
 import msgspec
@@ -127,6 +127,8 @@ class OpenGroup:
         admission: Holds the join requests, and decides on them.
         serves_phones: Whether phones can join through this node. See `serve_phones`.
         connected_phones: Returns the identity keys of the phones that have a live socket here.
+        let_taps_pass: Waits until the taps that a crowd has sent here are with the replica. It is
+            None without a guest server.
         phones_may_start: Whether the player lets phones start a game. See `let_phones_start`.
         peers: The links to the other computers.
         role: The node's current role, or None at first. Change it with `enter`.
@@ -163,6 +165,7 @@ class OpenGroup:
         )
         self.serves_phones = False
         self.connected_phones: Callable[[], Collection[bytes]] = tuple
+        self.let_taps_pass: Callable[[], Awaitable[None]] | None = None
         self.phones_may_start = load_app_settings(player.data_dir).phones_may_start
         self.peers = Peers(self._may_stay_linked, self._open_session, self.wake)
         self.role: Role | None = None

@@ -157,6 +157,7 @@ class GuestServer(BaseServer):
         super().__init__(routes, Callers.GUESTS, lambda: feed, Budget(PARTY_BYTES))
         self.feed, self._node, self._group = feed, feed.node, group
         group.connected_phones = partial(answering_phones, self.live)
+        group.let_taps_pass = self._let_taps_pass
         self.address = Watched("")
         has_lobby = isinstance(self._node.stage.value, Joining | Hosting)
         self._app = Watched(AppState(stage="lobby" if has_lobby else "table"))
@@ -364,6 +365,12 @@ class GuestServer(BaseServer):
         runtime = table.runtime
         await runtime.members_changed.wait_for(lambda _: runtime.replica.final.membership.is_hall)
         self._make_room_for_hall()
+
+    async def _let_taps_pass(self) -> None:
+        """End the batch of a crowd, as a phone's call for a roll does, and wait for its taps."""
+        if self.budget.is_crowded:
+            with self.budget.without_batches():
+                await self.budget.yield_to_seats()
 
     async def _take_attendance(self, table: OpenTable) -> None:
         await Attendance(table, self.live, self.refusals).run()

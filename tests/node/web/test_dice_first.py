@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 import trio
 
+from node.control.control import Control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Roll, Sit
 from node.game.params import GameParams
@@ -51,10 +52,14 @@ class Player:
 
 
 @asynccontextmanager
-async def crowd(directory: Path, size: int) -> AsyncIterator[tuple[GuestHost, list[Player]]]:
-    """Yield a quiet table and its guests, who have bets. The first is the shooter."""
+async def crowd(
+    directory: Path, size: int, *, owner_shoots: bool = False
+) -> AsyncIterator[tuple[GuestHost, list[Player]]]:
+    """Yield a quiet table and its guests, who have bets. By default, the first is the shooter."""
     async with hosting_lobby(directory, seconds=300, params=PARAMS) as host:
         await host.start_game()
+        if owner_shoots:
+            await host.table.runtime.submit([Sit(0), PASS_BET])
         async with AsyncExitStack() as stack:
             players = []
             for slot in range(1, size + 1):
@@ -98,6 +103,27 @@ async def test_call_waits_for_no_batch_and_earlier_bets_still_count(tmp_path: Pa
             result = await player.result()
             assert not result["refused"]
             assert result["height"] <= call["height"]
+
+
+@pytest.mark.usefixtures("long_wait")
+async def test_earlier_bets_still_count_if_the_shooter_plays_on_the_computer(
+    tmp_path: Path,
+) -> None:
+    async with crowd(tmp_path, 7, owner_shoots=True) as (host, players):
+        await players[0].tap(FIELD_BET)  # This starts the block interval.
+        start, height = trio.current_time(), host.table.view().height
+        for _ in range(2):
+            for player in players:
+                await player.send(FIELD_BET)
+            await trio.sleep(WAIT_SECONDS / 10)
+        assert host.table.view().height == height, "the bets wait"
+        (call,) = await Control(host.node).submit([Roll(0, 1)])
+        assert not call.receipt.code
+        assert trio.current_time() - start < WAIT_SECONDS / 2
+        for player in 2 * players:
+            result = await player.result()
+            assert not result["refused"]
+            assert result["height"] <= call.height
 
 
 @pytest.mark.usefixtures("long_wait")
