@@ -180,7 +180,7 @@ class OwnerScreen(_Screen):
 
     async def _follow(self, feed: TableFeed) -> None:
         viewer, document, has_news = Viewer(), Json(), Watched(value=True)
-        feed.watch(b"", lambda: has_news.set(True))
+        feed.watch(viewer, lambda: has_news.set(True))
         while await has_news.wait_for(bool):
             has_news.set(False)
             if self._computer.is_running and (message := feed.next_message(viewer)):

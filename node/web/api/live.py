@@ -553,7 +553,7 @@ class LiveSession:
         if feed is not self._watched:
             self._stop_watching()
             self._watched, self._viewer = feed, Viewer(self._viewer.member)
-            feed.watch(self._viewer.member, self.wake, self._sessions.send_dice)
+            feed.watch(self._viewer, self.wake, self._sessions.send_dice)
         viewer = self._viewer
         place, seat_bytes = viewer.place, viewer.seat_bytes
         message = feed.next_message(viewer)

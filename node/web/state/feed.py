@@ -484,6 +484,13 @@ class Viewer(msgspec.Struct):
         return (shared, Piece(b"," + own)) if shared else (Piece(_MESSAGE_START + own),)
 
 
+class _Watcher(NamedTuple):
+    """One socket that follows a feed. Several can claim the same member, even without its key."""
+
+    viewer: Viewer
+    send_dice: SendDice | None
+
+
 @lru_cache(maxsize=2)
 def _terms(
     encoded_params: bytes, rules: GameRules, *, is_hall: bool
@@ -516,10 +523,9 @@ class TableFeed:
         # These two are built on demand, and kept until the next update.
         self._parts: dict[tuple[OpenTable, int], TablePart] = {}  # By session.
         self._requests: dict[str, JoinRequestView] | None = None
-        self._watchers: dict[bytes, dict[Callable[[], None], SendDice | None]] = {}  # By member.
+        self._watchers: dict[bytes, dict[Callable[[], None], _Watcher]] = {}  # By member.
         self._sent_dice: dict[int, tuple[str, int, int]] = {}  # The last roll, by session slot.
         self._woken_at: dict[bytes, float] = {}  # For the members in `_watchers`.
-        self._sent_bets_to_win: dict[bytes, Json | None] = {}  # Likewise.
         self._headline: object = None  # As of the last heartbeat.
         self._actors: list[int] = []  # The slots that have acted since the last update.
         self._member_count = 0  # As of the last update.
@@ -602,7 +608,8 @@ class TableFeed:
             return
         self._sent_dice[roll.session] = chain, roll.serial, roll.number
         message = DiceMessage(chain, height, roll.session, roll.serial, roll.number, roll.dice)
-        senders = {send: None for each in self._watchers.values() for send in each.values() if send}
+        watchers = (watcher for each in self._watchers.values() for watcher in each.values())
+        senders = {watcher.send_dice: None for watcher in watchers if watcher.send_dice}
         with trio.move_on_after(DICE_SECONDS_MAX):
             for send in senders:
                 await send(message)
@@ -654,13 +661,18 @@ class TableFeed:
             before, self._headline = self._headline, _headline(part.state)
             if before == self._headline and sum(map(bool, sessions)) <= 1:
                 since = trio.current_time() - LARGE_STALE_SECONDS + HEARTBEAT_SECONDS / 2
-                bets, sent = part.bets_to_win(), self._sent_bets_to_win
+                bets = part.bets_to_win()
                 return [
                     member
                     for member, at in self._woken_at.items()
-                    if at < since or bets.get(member) != sent.get(member)
+                    if at < since or not self._is_shown(member, bets.get(member))
                 ]
         return [*self._watchers]
+
+    def _is_shown(self, member: bytes, bet_to_win: Json | None) -> bool:
+        """Return True if all of a member's sockets were sent this bet to win."""
+        watchers = self._watchers[member].values()
+        return all(each.viewer.seat.get("bet_to_win") == bet_to_win for each in watchers)
 
     def _wake(self, viewers: Iterable[bytes]) -> None:
         now = trio.current_time()
@@ -670,21 +682,20 @@ class TableFeed:
                 wake()
 
     def watch(
-        self, member: bytes, wake: Callable[[], None], send_dice: SendDice | None = None
+        self, viewer: Viewer, wake: Callable[[], None], send_dice: SendDice | None = None
     ) -> None:
-        """Call `wake` whenever `next_message` may have news for `member`, until `unwatch`.
+        """Call `wake` whenever `next_message` may have news for `viewer`, until `unwatch`.
 
         In a large crowd, `send_dice` is called once for each roll, however many watchers share it.
         """
-        self._watchers.setdefault(member, {})[wake] = send_dice
-        self._woken_at.setdefault(member, trio.current_time())
+        self._watchers.setdefault(viewer.member, {})[wake] = _Watcher(viewer, send_dice)
+        self._woken_at.setdefault(viewer.member, trio.current_time())
 
     def unwatch(self, member: bytes, wake: Callable[[], None]) -> None:
         """Undo `watch`."""
         del self._watchers[member][wake]
         if not self._watchers[member]:
             del self._watchers[member], self._woken_at[member]
-            self._sent_bets_to_win.pop(member, None)
 
     async def refresh(self) -> None:
         """Discard the parts, which may be older than what a caller has seen elsewhere.
@@ -811,10 +822,7 @@ class TableFeed:
     def next_message(self, viewer: Viewer) -> Message:
         """Return the `TableMessage` that brings `viewer` up to the last update, or ()."""
         if (table := self.node.table) is not None:
-            part, seat = self._look(table, viewer)
-            if viewer.member and viewer.member in self._watchers:
-                self._sent_bets_to_win[viewer.member] = seat.get("bet_to_win")
-            return viewer.advance(part, seat)
+            return viewer.advance(*self._look(table, viewer))
         is_moving = isinstance(self.node.stage.value, Starting | AtTable)
         if is_moving or not viewer.seat or "node_error" in viewer.seat:
             return ()

@@ -378,7 +378,7 @@ async def test_large_crowd_gets_a_pause_with_the_next_heartbeat_but_bets_only_wh
         monkeypatch.setattr(f"node.web.state.feed.{name}", 0)
     monkeypatch.setattr("node.web.state.feed.LARGE_STALE_SECONDS", 1_000)
     feed, wakes, bet = host.feed, list[None](), PlaceBet(0, CrapsBet.FIELD, 0, 5)
-    feed.watch(GUS.identity.public_key, lambda: wakes.append(None))
+    feed.watch(Viewer(GUS.identity.public_key), lambda: wakes.append(None))
 
     async def is_woken_after(*operations: AnyOperation) -> bool:
         wakes.clear()
@@ -417,23 +417,25 @@ async def test_large_crowd_gets_a_changed_bet_to_win_with_the_next_heartbeat(
             await socket.call("action", envelope=sit.envelope)
         await until(lambda: host.table.view().players[1].seated)
         sent = list[object]()
-        feed.watch(viewer.member, lambda: sent.append(feed.next_message(viewer)))
+        feed.watch(viewer, lambda: sent.append(feed.next_message(viewer)))
 
-        async def heartbeat_after(*operations: AnyOperation) -> None:
-            sent.clear()
-            await runtime.submit(operations)
+        async def heartbeat() -> None:
             feed._broadcast_at = 0
             feed._schedule_update()
             await feed._updated.wait()
 
         await feed.refresh()
         feed.next_message(viewer)
-        await heartbeat_after()
+        await heartbeat()
         assert viewer.seat["bet_to_win"]
         for kind in CrapsBet.BUY, CrapsBet.LAY:
             for operation in PlaceBet(0, kind, point, 30), TakeDown(0, kind, point):
                 before = viewer.seat["bet_to_win"]
-                await heartbeat_after(operation)
+                sent.clear()
+                await runtime.submit([operation])
+                feed.discard_parts()
+                feed.next_message(Viewer(viewer.member))  # Any socket can claim this key.
+                await heartbeat()
                 was_woken = bool(sent)
                 now = (await feed.page_state(viewer.member)).get("bet_to_win")
                 assert (viewer.seat["bet_to_win"], was_woken) == (now, now != before)
