@@ -2,6 +2,7 @@
 
 from node.game.game_clock import MINUTE_MS, OVERTIME_MS
 from node.game.params import GameParams
+from node.game.session import CROWD_MS_MAX
 
 EMPTY_MS = 60_000
 """A game ends after this time without a connected player. A restart or a lost signal is shorter."""
@@ -24,7 +25,8 @@ def _time_limit_ms(params: GameParams) -> int:
     """
     if not has_end(params):
         return IDLE_MS + params.betting_max_ms
-    hands_ms = params.hands * ROLLS_PER_HAND * params.betting_max_ms
+    roll_ms = max(params.betting_max_ms, CROWD_MS_MAX)  # A crowd slows a fast pace down.
+    hands_ms = params.hands * ROLLS_PER_HAND * roll_ms
     return params.minutes * MINUTE_MS + hands_ms + OVERTIME_MS
 
 

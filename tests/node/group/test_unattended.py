@@ -9,13 +9,14 @@ import pytest
 from msgspec.structs import replace
 
 from node.errors import OperatorError
-from node.game.game_clock import MINUTE_MS
+from node.game.game_clock import MINUTE_MS, OVERTIME_MS
 from node.game.operations import SetPaused
 from node.game.params import GameParams, encode_params
+from node.game.session import CROWD_MS_MAX
 from node.group.admission.addresses import Addresses
 from node.group.admission.credentials import SeatPass, pass_digest
 from node.group.admission.policy import Admission, Held
-from node.group.autopilot.abandonment import EMPTY_MS, IDLE_MS, Abandonment
+from node.group.autopilot.abandonment import EMPTY_MS, IDLE_MS, ROLLS_PER_HAND, Abandonment
 from node.group.autopilot.phone_start import tap_digest
 from node.group.autopilot.settings import Unattended
 from node.group.presence import ClusterStatus, Computer, Presence, Terms
@@ -77,6 +78,13 @@ def test_game_is_abandoned_without_players_or_rolls_or_if_drawn_out_unless_its_o
         return abandonment.is_abandoned(now_ms)
 
     assert next(filter(is_abandoned, range(0, 120 * MINUTE_MS, 1_000)), None) == ends_ms
+
+
+def test_time_limit_of_a_fast_match_allows_for_the_longer_windows_of_a_crowd() -> None:
+    abandonment = Abandonment(GameParams(betting_min_ms=0, betting_max_ms=15_000, hands=10), 0)
+    for rolls in range(10 * ROLLS_PER_HAND + OVERTIME_MS // CROWD_MS_MAX):
+        abandonment.observe(rolls, rolls * CROWD_MS_MAX, has_player=True, is_held=False)
+        assert not abandonment.is_abandoned(rolls * CROWD_MS_MAX)
 
 
 def test_pause_postpones_the_time_limit_by_its_own_length() -> None:
