@@ -83,7 +83,10 @@ the interpreter's lock after every system call, and gets only a fraction of its 
 THREAD_PAUSE_SECONDS_MAX = 2
 """Limits that pause, so that one slow read from the disk does not block the next for long."""
 CLIENTS_REMEMBERED = 8_192
-"""The most clients of a part whose recent use is kept. It is more than a table has seats."""
+"""The most clients of a part whose recent use is kept, and the most seats whose address is.
+
+It is more than a table has seats.
+"""
 KNOWN_SECONDS = 600
 """How long an address stays known after a seat has used it. That outlasts a change of tables."""
 MODEST_CONNECTIONS = 3
@@ -433,7 +436,7 @@ class Budget(trio.abc.Instrument):
         self._slice_left = 0.0
         self._screened, self._round_ends = 0, -math.inf
         self._connections, self._quota_used = Counter[str](), Counter[bool]()
-        self._addresses: dict[str, str] = {}  # The last address of each seat.
+        self._addresses = OrderedDict[str, str]()  # Each seat's last address, oldest first.
         self._known: dict[str, tuple[str, float]] = {}  # By address: its last seat, and until when.
 
     def client(self, seat: str, address: str) -> Client:
@@ -446,11 +449,16 @@ class Budget(trio.abc.Instrument):
         if not seat:
             seat, until = self._known.get(address, ("", now))
             return Client(Part.KNOWN, seat) if now < until else Client(Part.STRANGERS, address)
-        last = self._addresses.get(seat, address)
+        self._forget_address(seat)
+        self._addresses[seat], self._known[address] = address, (seat, now + KNOWN_SECONDS)
+        if len(self._addresses) > CLIENTS_REMEMBERED:  # Each game of a server has new seats.
+            self._forget_address(next(iter(self._addresses)))
+        return Client(Part.SEATS, seat)
+
+    def _forget_address(self, seat: str) -> None:
+        last = self._addresses.pop(seat, None)
         if last in self._known and self._known[last][0] == seat:
             del self._known[last]
-        self._addresses[seat], self._known[address] = address, (seat, now + KNOWN_SECONDS)
-        return Client(Part.SEATS, seat)
 
     @contextmanager
     def ticket(self, client: Client = ENTRANCE) -> Iterator[Ticket]:

@@ -312,6 +312,16 @@ async def test_seat_makes_only_its_last_address_known_and_only_for_a_while(
     assert budget.client("", "b").part is Part.STRANGERS
 
 
+async def test_seats_of_earlier_games_are_forgotten_but_not_one_that_stays() -> None:
+    budget = Budget(0)
+    for game in range(4):
+        budget.client("Ann", "a")
+        for number in range(GUESTS_MAX):
+            budget.client(seat := f"{game} {number}", f"address {seat}")
+        assert budget.client("", "a") == (Part.KNOWN, "Ann")
+    assert len(budget._addresses) == len(budget._known) == limits.CLIENTS_REMEMBERED
+
+
 def held(budget: Budget, client: Client, size: int, *, is_lasting: bool = False) -> Ticket:
     ticket = Ticket(budget, lambda: None)
     ticket.hold(client, size, is_lasting=is_lasting)
