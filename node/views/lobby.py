@@ -109,7 +109,7 @@ class PhoneStart(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         id: What a tap names and signs, or "" if the owner does not let phones start.
         starter: In a lobby, the one player who can start, or "" while there is none.
-        tapped: The connected players who have tapped.
+        tapped: The connected players who have tapped. In a hall, it lists only 64 of them.
         missing: How many more must tap. With 0, the table is about to start.
         is_automatic: The server is unattended. Any phone that wants to play starts a countdown.
         seconds: What is left of that countdown, or None if it is not running.

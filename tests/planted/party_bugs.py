@@ -133,8 +133,8 @@ def _minority_starts(patcher: Patcher) -> None:
     is_due = StartVote.is_due
 
     def ignore_the_others(self: StartVote, now_ms: int) -> bool:
-        if self._tapped:
-            self._seen_ms = dict.fromkeys(self._tapped, now_ms)
+        if self._counted:
+            self._voters = self._counted
         return is_due(self, now_ms)
 
     patcher.patch(StartVote, "is_due", ignore_the_others)

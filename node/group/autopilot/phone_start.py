@@ -6,12 +6,14 @@ server also clicks at the end of a countdown (PROTOCOL 15.8).
 
 import math
 from collections.abc import Collection, Sequence
+from itertools import islice
 
 import msgspec
 
 from consensus.encoding import digest
 from node.errors import ErrorCode, OperatorError
 from node.group.roster import Entry
+from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.storage.keystore import verify_link_signature
 from node.texts import Text
 from node.views.lobby import PhoneStart
@@ -50,25 +52,36 @@ def tap_digest(start_id: str) -> bytes:
 
 
 class StartVote:
-    """Collects the phones' taps for as long as one `Occasion` lasts, and says when to click."""
+    """Collects the phones' taps for as long as one `Occasion` lasts, and says when to click.
+
+    Only `observe` does work for each phone, so a tap costs the same in a hall as at a party.
+    """
 
     def __init__(self, nonce: bytes, occasion: Occasion, now_ms: int) -> None:
         """Start with no taps. `nonce` is random, so that a tap counts at no other occasion."""
         self._id, self._occasion, self._since_ms = nonce.hex(), occasion, now_ms
         self._seen_ms: dict[bytes, int] = {}  # For the phones that count as connected.
+        self._phones: set[bytes] = set()  # The keys of the occasion's phones.
         self._tapped: set[bytes] = set()
+        # The phones that decide: all that are connected, but in a lobby only the first.
+        self._voters: dict[bytes, str] = {}  # Their names by key.
+        self._counted: dict[bytes, str] = {}  # Those of them that have tapped.
         self._now_ms = now_ms
         self._due_ms: int | None = None  # The end of the countdown, which nothing cancels.
 
     def observe(self, occasion: Occasion, connected: Collection[bytes], now_ms: int) -> None:
         """Note who is there. `connected` has the identity keys of the phones with a live socket."""
-        keys = {phone.identity for phone in occasion.phones}
+        keys = self._phones = {phone.identity for phone in occasion.phones}
         seen_ms = self._seen_ms | dict.fromkeys(connected, now_ms)
         self._seen_ms = {
             key: ms for key, ms in seen_ms.items() if key in keys and now_ms < ms + RECONNECT_MS
         }
         self._occasion, self._now_ms = occasion, now_ms
         self._tapped &= keys
+        present = [phone for phone in occasion.phones if phone.identity in self._seen_ms]
+        voters = present if occasion.is_podium else present[:1]
+        self._voters = {phone.identity: phone.name for phone in voters}
+        self._counted = {key: name for key, name in self._voters.items() if key in self._tapped}
         if occasion.is_automatic and occasion.is_wanted and self._seen_ms:
             earliest_ms = self._since_ms + PODIUM_COUNTDOWN_MS if occasion.is_podium else 0
             self._count_down(max(earliest_ms, now_ms + COUNTDOWN_MS))
@@ -82,12 +95,6 @@ class StartVote:
         self._due_ms = due_ms
         return True
 
-    @property
-    def _voters(self) -> list[Entry]:
-        """The phones that decide: all that are connected, but in a lobby only the first."""
-        present = [phone for phone in self._occasion.phones if phone.identity in self._seen_ms]
-        return present if self._occasion.is_podium else present[:1]
-
     def tap(self, start_id: str, key: bytes, signature: bytes) -> bool:
         """Count the tap of the phone with this identity key. Return False if it changes nothing.
 
@@ -97,8 +104,7 @@ class StartVote:
             OperatorError: The tap is for another occasion, or is not that of a phone that decides.
         """
         occasion = self._occasion
-        deciding = occasion.phones if occasion.is_podium else self._voters
-        decides = any(phone.identity == key for phone in deciding)
+        decides = key in (self._phones if occasion.is_podium else self._voters)
         if start_id != self._id or not (decides or occasion.is_automatic):
             raise OperatorError(Text("offer_changed"))
         if not verify_link_signature(key, tap_digest(start_id), signature):
@@ -106,20 +112,20 @@ class StartVote:
         is_new = decides and key not in self._tapped
         if is_new:
             self._tapped.add(key)
+            if key in self._voters:
+                self._counted[key] = self._voters[key]
         has_started = occasion.is_automatic and self._count_down(self._now_ms + COUNTDOWN_MS)
         return is_new or has_started
 
     @property
     def view(self) -> PhoneStart:
         """What all screens show."""
-        voters = self._voters
-        tapped = tuple(phone.name for phone in voters if phone.identity in self._tapped)
         remaining_ms = None if self._due_ms is None else max(0, self._due_ms - self._now_ms)
         return PhoneStart(
             id=self._id,
-            starter="" if self._occasion.is_podium or not voters else voters[0].name,
-            tapped=tapped,
-            missing=max(0, len(voters) // 2 + 1 - len(tapped)),
+            starter="" if self._occasion.is_podium else next(iter(self._voters.values()), ""),
+            tapped=tuple(islice(self._counted.values(), PARTY_GUESTS_MAX)),
+            missing=max(0, len(self._voters) // 2 + 1 - len(self._counted)),
             is_automatic=self._occasion.is_automatic,
             seconds=None if remaining_ms is None else math.ceil(remaining_ms / 1000),
         )

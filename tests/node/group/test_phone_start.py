@@ -19,6 +19,7 @@ from node.group.autopilot.phone_start import (
 from node.group.roles.lobby_host import LobbyHost
 from node.group.roster import Entry
 from node.lifecycle.node import Hosting
+from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.storage.app_settings import load_app_settings
 from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
@@ -27,6 +28,7 @@ from node.web.guests.requests import TapStart
 from node.web.guests.server import Guest
 from node.web.state.patches import Json
 from tests.node.web.guest_host import GuestHost, Socket, hosting_lobby
+from tests.work import count_lines
 
 KEYS = {name: Keys(name.encode() * 32) for name in "ABCD"}
 
@@ -131,6 +133,29 @@ def test_idle_phones_start_nothing_after_an_abandoned_game_but_a_newcomer_does()
     assert room.start.view.tapped == ()
     assert not room.is_due(999_999 + COUNTDOWN_MS, "A")
     assert room.is_due(1_000_000 + COUNTDOWN_MS, "A")
+
+
+@pytest.mark.parametrize("is_podium", [False, True])
+def test_tap_in_a_hall_costs_the_same_however_many_phones_there_are(*, is_podium: bool) -> None:
+    def lines_of_last_tap(count: int) -> int:
+        keys = [Keys(bytes([n]) * 32) for n in range(count)]
+        phones = [Entry(each.identity.public_key, f"P{n}", 1) for n, each in enumerate(keys)]
+        occasion = Occasion(phones=phones, is_podium=is_podium, is_automatic=True)
+        vote = StartVote(b"1", occasion, 0)
+        vote.observe(occasion, [phone.identity for phone in phones], 0)
+        start_id = vote.view.id
+        *others, last = (
+            (start_id, each.identity.public_key, each.sign_link(tap_digest(start_id)))
+            for each in keys
+        )
+        for other in others:
+            vote.tap(*other)
+        lines = count_lines(lambda: (vote.tap(*last), vote.view))
+        assert len(vote.view.tapped) == (PARTY_GUESTS_MAX if is_podium else 1)
+        assert not vote.view.missing, "the taps that are not listed count too"
+        return lines
+
+    assert lines_of_last_tap(2 * PARTY_GUESTS_MAX + 2) == lines_of_last_tap(PARTY_GUESTS_MAX)
 
 
 async def table_lobby(host: GuestHost) -> LobbyHost:

@@ -42,9 +42,11 @@ def test_lone_visitor_plays_and_the_next_gets_a_new_match_under_the_same_name(
             expect(part).to_be_in_viewport(ratio=0.99)
         assert_accessible(first)
         wire = Interceptor(first)
-        wire.on_sent["start"] = lambda sent: sent.refuse()  # The podium is for the next visitor.
+        # The podium is for the next visitor. As in a hall, the state does not list the tap.
+        wire.on_sent["start"] = lambda sent: sent.reply({})
         with wire.expect("start"):
             again.click()
+        expect(again).to_have_count(0)
         first.goto("about:blank")
 
         second = visit(server.link)

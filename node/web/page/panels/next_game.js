@@ -10,7 +10,7 @@ import { closeSheet, openSheet } from "../ui/dialog.js";
 import { $, h } from "../ui/dom.js";
 import { post } from "./actions.js";
 import { agreementControls, statusLine } from "./agreement.js";
-import { againText, countdown, tapButton } from "./phone_start.js";
+import { againText, countdown, hasTapped, tapButton } from "./phone_start.js";
 
 /** @import { Choice } from "./agreement.js" */
 
@@ -134,8 +134,7 @@ export function playAgain() {
   const why = reasonLine(game.view.next_game.reason);
   const start = game.view.next_game.phone_start;
   if (!isOwner && start?.id) {
-    const mayTap = !start.tapped.includes(game.myName);
-    const button = mayTap && tapButton(start, [t("panels.phoneStart.again")]);
+    const button = !hasTapped(start) && tapButton(start, [t("panels.phoneStart.again")]);
     return h("div.play-again", againStatus(), button);
   }
   if (!isOwner)

@@ -1,6 +1,7 @@
 /** @file How the phones start a game at a computer that is the table (PROTOCOL 15.4). */
 
 import { formatNames } from "../lib/format.js";
+import { game, redraw } from "../lib/store.js";
 import { askOnce } from "../net/requests.js";
 import { proveSeat } from "../net/seat_pass.js";
 import { t } from "../texts/catalog.js";
@@ -15,6 +16,8 @@ import { post } from "./actions.js";
 const state = {
   /** The id of the podium at which this page has asked for a next game. */
   askedAt: "",
+  /** The id of the lobby or podium at which the node has last accepted this page's tap. */
+  tappedAt: "",
 };
 
 /** @param {string} start */
@@ -26,8 +29,13 @@ function send(start) {
 /** @param {string} start */
 async function tap(start) {
   const reply = await send(start);
-  if (reply.error !== undefined) toast(reply.error || t("panels.offline"));
+  if (reply.error !== undefined) return toast(reply.error || t("panels.offline"));
+  state.tappedAt = start;
+  return redraw();
 }
+
+/** Return true if the guest has tapped. A hall lists only some who have. @param {PhoneStart} start */
+export const hasTapped = ({ id, tapped }) => tapped.includes(game.myName) || state.tappedAt === id;
 
 /**
  * Tell an unattended server that this guest waits for its next game. Call this after each update.
