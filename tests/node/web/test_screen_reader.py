@@ -115,14 +115,26 @@ def test_focus_survives_a_throw(show: Open) -> None:
 
 def test_first_shooter_and_bet_to_win_are_not_repeated(show: Open) -> None:
     reader = Reader(page := show(replace(OPENING, rolls=0, recent_rolls=()), RULES))
-    offer = BetToWin(name="buy 6", amount=40, total=6)
+    offer = BetToWin(name="buy 6", amount=200, total=6)
     for dice, each in (("24", offer), ("24 53", offer), ("24 53 41", None), ("24 53 41 31", offer)):
         view = replace(match({}, 6, dice, {}), match=FINALE.match)
         send_event(page, "table", replace(game_page_state(RULES, view), bet_to_win=each))
         page.locator(f"#die-{view.rolls}-0").wait_for()
     heard = reader.listen()
     assert not any("has the dice" in line for line in heard)
-    assert heard.count("Bet 40 to win on 6") == 2  # It is news again after it was gone.
+    assert heard.count("Bet 200 to win on 6") == 2  # It is news again after it was gone.
+
+
+def test_invented_bet_to_win_is_neither_shown_nor_announced(show: Open) -> None:
+    reader = Reader(page := show(TARGET, RULES))
+    invented = ("lay 6", 120, 6), ("field", 100, 6), ("buy 6", 100, 7), ("buy 6", 99_000, 6)
+    for count, fields in enumerate([*invented, ("lay 6", 120, 7)], 2):
+        view = replace(match({}, 6, "24" + " 53" * count, {}), match=FINALE.match)
+        state = replace(game_page_state(RULES, view), bet_to_win=BetToWin(*fields))
+        send_event(page, "table", state)
+        page.locator(f"#die-{view.rolls}-0").wait_for()
+        assert page.locator("#bet-to-win").count() == (fields not in invented)
+    assert [line for line in reader.listen() if "to win" in line] == ["Bet 120 to win on 7"]
 
 
 def letters(text: str) -> str:

@@ -7,6 +7,7 @@
 import { total } from "../lib/total.js";
 
 export const TRAY_CHIPS = [1, 5, 25, 100, 500];
+export const FIELD_NUMBERS = [2, 3, 4, 9, 10, 11, 12];
 
 /**
  * Return the viewer's chips on the layout, with the pending changes.
@@ -148,6 +149,12 @@ export function cardRemedy(game, name, removable) {
   return canAffordBet(game) ? "otherCard" : "wait";
 }
 
+/** Return true if an offer's bet wins on its total. @param {Game} game @param {Api<"BetToWin">} offer */
+function winsOnTotal({ point }, { name, total: n }) {
+  if (n === 7) return name === `lay ${point}`;
+  return n === point && (name === `buy ${n}` || (name === "field" && FIELD_NUMBERS.includes(n)));
+}
+
 /**
  * Return the finale's bet to win, or null. The node's offer does not count the viewer's pending
  * changes, and a guest's node could invent one, so it must fit what the page knows.
@@ -157,7 +164,7 @@ export function cardRemedy(game, name, removable) {
  */
 export function betToWin(game, pending) {
   const offer = game.bet_to_win;
-  if (!offer?.amount || Object.keys(pending).length) return null;
+  if (!offer?.amount || Object.keys(pending).length || !winsOnTotal(game, offer)) return null;
   const budget = Math.min(offer.amount, availableChips(game));
   return affordableStake(game, offer.name, budget) === offer.amount ? offer : null;
 }

@@ -6,6 +6,7 @@
 
 import { aboutPlayer, nodeText, ordinal, signed } from "../lib/format.js";
 import { t } from "../texts/catalog.js";
+import { betToWin } from "./amounts.js";
 import { matchCall } from "./calls.js";
 import { feedback } from "./feedback.js";
 import { handDetail, handName } from "./hands.js";
@@ -83,7 +84,8 @@ export function tableTopics(game, next) {
 
 /** @param {Game} game @param {Api<"MatchView">} match @returns {Topics} */
 function matchTopics(game, match) {
-  const { view, rank, totals, bet_to_win: offer } = game;
+  const { view, rank, totals } = game;
+  const offer = betToWin(game, {});
   const hasRivals = totals.ranked > 1;
   const score = signed(view.players[view.me]?.net ?? 0);
   const standing = t("spoken.place", { place: ordinal(rank), players: totals.ranked, score });

@@ -1,5 +1,6 @@
 /** @file Draws the betting areas with everyone's chips. */
 
+import { FIELD_NUMBERS } from "../../game/amounts.js";
 import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
 import { betting, placeCombination } from "../../game/betting.js";
 import { areaOf, BOX_NUMBERS, lineOddsBet } from "../../game/model.js";
@@ -17,7 +18,6 @@ import { outlookStrip } from "./outlook.js";
 const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
 const BETS_WITH_PAYS_LABEL = [...MAIN_BETS, "odds", "lay"];
 const BARRED_BETS = ["dont", "dontcome"];
-const FIELD_NUMBERS = [2, 3, 4, 9, 10, 11, 12];
 const HARD_NUMBERS = [4, 6, 8, 10];
 const ONE_ROLL_BETS = ["any7", "anycraps", "yo", "aces", "acedeuce", "boxcars"];
 const SIDE_COMBINATIONS = ["horn", "ce", "hilo"];
