@@ -277,7 +277,7 @@ class Driver:
         """Approve the founders of `table`, and the other devices on the screen of the click."""
         group = self.group
         has_owner = group.player.unattended is None  # A server stores nothing about its visitors.
-        members = (*(each.member for each in screen.latecomers), *table.descriptor.members)
+        members = (*(each.member for each in screen.all_computers), *table.descriptor.members)
         computers = (Entry.of(member) for member in members if member.identity != group.identity)
         roster = group.roster.approve((*(screen.phones if has_owner else ()), *computers))
         group.set_roster(roster.forget(decode_params(table.descriptor.params).barred))

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from netsim.checkers.invariants import InvariantViolationError
 from node.game.params import decode_params
+from node.group.next_table import lobby
 from node.group.next_table.lobby import Screen
 from node.group.next_table.signatures import Signatures, VoidSignature
 from node.group.next_table.states import Agreed, Joining, Moved, Playing, Signed, Stopped, Syncing
@@ -40,6 +41,15 @@ def require(condition: object, text: str) -> None:
     """
     if not condition:
         raise InvariantViolationError(text)
+
+
+def _founders(descriptor: Descriptor) -> set[bytes]:
+    return {member.identity for member in descriptor.members}
+
+
+def _is_full(descriptor: Descriptor) -> bool:
+    limit: int = vars(lobby)["MEMBERS_MAX"]  # Tests lower it.
+    return len(descriptor.members) == limit
 
 
 @dataclass(slots=True)
@@ -125,9 +135,8 @@ class PlayerRecord:
     ) -> None:
         """Check that the player has accepted a table's offer, or agreed to it as a latecomer."""
         if chain_id_of(descriptor) not in self.accepted:
-            latecomers = self.click[0].latecomers if self.click else ()
-            is_latecomer = any(computer.identity == own for computer in latecomers)
-            require(is_latecomer, "consent: a node joins without an accepted offer")
+            has_no_room = _is_full(descriptor) and own not in _founders(descriptor)
+            require(self.click and has_no_room, "consent: a node joins without an accepted offer")
             self.check_founding(descriptor, own, roster, closing_stacks)
 
     def check_move(
@@ -180,8 +189,13 @@ class PlayerRecord:
         require(is_agreed, "consent: the terms are not those of the click")
         others = [c for c in screen.computers if c.identity not in {own, *self.left_out}]
         all_vote = len(descriptor.validators) == len(descriptor.members)
+        # In a full table, a founder that the screen lacked may take the place of one that it had.
+        unseen = len(_founders(descriptor) - {c.identity for c in screen.all_computers})
         for computer in others:
             name = computer.member.nickname
+            if unseen and _is_full(descriptor) and computer.identity not in _founders(descriptor):
+                unseen -= 1
+                continue
             require(computer.member in descriptor.members, f"consent: {name} is no founder")
             votes = descriptor.members.index(computer.member) in descriptor.validators
             require(votes == computer.votes or all_vote, f"consent: {name}'s vote has changed")

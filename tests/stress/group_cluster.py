@@ -487,7 +487,7 @@ class GroupNode:
 
     def _approve_screen(self, table: Table, screen: Screen) -> None:
         """Approve the founders of `table`, and the other devices on the screen of the click."""
-        members = (*(each.member for each in screen.latecomers), *table.descriptor.members)
+        members = (*(each.member for each in screen.all_computers), *table.descriptor.members)
         computers = (Entry.of(member) for member in members if member.identity != self.identity)
         approved = self.disk.roster.approve((*screen.phones, *computers))
         self.disk.roster = approved.forget(params_of(table).barred)

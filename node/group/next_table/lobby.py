@@ -24,7 +24,13 @@ from node.group.next_table.facts import Facts, HostFacts, JoinerFacts
 from node.group.next_table.terms import has_rules, params_for
 from node.group.presence import LEFT_OUT_MAX, Computer, Consent, Presence, Terms
 from node.group.roster import Entry
-from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor, validate_descriptor
+from node.replica.genesis import (
+    MEMBERS_MAX,
+    Descriptor,
+    MemberKeys,
+    build_descriptor,
+    validate_descriptor,
+)
 from node.replica.names import name_key
 from node.storage.table_file import Table, is_accepted_by
 from node.texts import Text
@@ -351,17 +357,22 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
                 drafted = {member.identity for member in click.draft.members}
                 added = [computer for computer in added if computer.identity in drafted]
             for computer in added:
-                if self._may_add(computer.identity, computer.member.nickname):
+                if self._may_add(computer.member):
                     listed.setdefault(computer.identity, computer)
         listed[self.identity] = self.facts.own
         founders, _ = self.split(listed.values())
         return {computer.identity: computer for computer in founders}
 
-    def _may_add(self, identity: bytes, name: str) -> bool:
-        is_left_out = identity in self.required_click.consent.left_out
+    def _may_add(self, member: MemberKeys) -> bool:
         # Founders with different rosters must find the same host. A move asks again in any case.
-        is_move = bool(self.required_click.terms.continues)
-        return (is_move or self.facts.roster.knows(Entry(identity, name))) and not is_left_out
+        if self.required_click.terms.continues:
+            return member.identity not in self.required_click.consent.left_out
+        return self.is_approved(member)
+
+    def is_approved(self, member: MemberKeys) -> bool:
+        """Return True if a computer is on the roster, and the click has not left it out."""
+        is_left_out = member.identity in self.required_click.consent.left_out
+        return self.facts.roster.knows(Entry.of(member)) and not is_left_out
 
     @property
     def drafter(self) -> bytes:
@@ -471,9 +482,8 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     def covers_as_latecomer(self, table: Descriptor) -> bool:
         """Return True if the player has agreed to join `table` once the others have founded it."""
-        click = self.required_click
-        is_latecomer = any(each.identity == self.identity for each in click.screen.latecomers)
-        params = self._agreed_params(table) if is_latecomer else None
+        is_founder = any(member.identity == self.identity for member in table.members)
+        params = None if is_founder else self._agreed_params(table)
         return params is not None and not self.differences(table, params)
 
     def _agreed_params(self, draft: Descriptor) -> GameParams | None:
@@ -516,22 +526,24 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Return a sentence for each way in which `draft` differs from what the player agreed to.
 
         `draft` is the host's proposed table descriptor. It must have passed `acceptable_params`,
-        which returns `params`.
+        which returns `params`. For a latecomer, it is the table that the others have founded.
         """
         screen, terms, own = self.required_click.screen, self.required_click.terms, self.facts.own
         shown = {computer.member: computer for computer in screen.computers}
-        stacks = dict(screen.stacks)
+        stacks, displaced = dict(screen.stacks), self._displaced_by(draft, params)
         texts = [
             Text("note_left_out", {"name": member.nickname})
             for member in shown
-            if member not in draft.members
+            if member not in draft.members and member.identity not in displaced
         ]
+        is_founder = any(member.identity == own.identity for member in draft.members)
+        signs_move = is_founder and bool(terms.continues)
         for slot, (member, stack) in enumerate(zip(draft.members, draft.stacks, strict=True)):
             name, votes = member.nickname, slot in draft.validators
             if member == own.member and votes == own.votes:
                 pass
             elif member not in shown:
-                if terms.continues or not self._may_add(member.identity, name):
+                if signs_move or not self.is_approved(member):
                     texts.append(Text("note_plays_too", {"name": name}))
             elif votes != shown[member].votes and not _all_must_vote(draft, shown.values()):
                 texts.append(
@@ -548,6 +560,17 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             for entry in self.entries_among(params.barred)
             if entry not in screen.barred
         ]
+
+    def _displaced_by(self, draft: Descriptor, params: GameParams) -> set[bytes]:
+        """Return the keys of the click's founders that `draft` makes latecomers, as `split` would.
+
+        A screen that lacks a founder, whose link is down, shows a latecomer in that place.
+        """
+        if self.fixed_host:
+            return set()
+        shown = self.required_click.screen.computers
+        _, latecomers = self.split({c.identity: c for c in (*founders_of(draft), *shown)}.values())
+        return {each.identity for each in latecomers if key_id(each.identity) not in params.barred}
 
 
 def hosted_lobby(facts: Facts, host: HostFacts, click: Click | None) -> Lobby:
@@ -608,6 +631,14 @@ def without_doubles(
             taken.append(entry)
             kept.append(computer)
     return tuple(kept)
+
+
+def founders_of(draft: Descriptor) -> list[Computer]:
+    """Return the founders of a table as a screen shows them, in the order of their slots."""
+    return [
+        Computer(member, votes=int(slot in draft.validators))
+        for slot, member in enumerate(draft.members)
+    ]
 
 
 def has_founded_without(presence: Presence, identity: bytes) -> bool:

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from node.game.params import GUESTS_MAX
 from node.group.next_table.facts import HostFacts
-from node.group.next_table.lobby import Lobby, Screen, without_doubles
+from node.group.next_table.lobby import Lobby, Screen, founders_of, without_doubles
 from node.group.presence import Computer, LobbyDescription
 from node.group.roster import Entry, stranger_note
 from node.replica.names import name_key
@@ -33,8 +33,9 @@ def show_lobby(lobby: Lobby, *, has_signed: bool) -> tuple[Screen, Agreement]:
     since_ms = None if click is None else click.since_ms
     is_late = since_ms is not None and lobby.facts.now_ms >= since_ms + GRACE_MS
     screen, differences = _screen(lobby, is_due=is_late or bool(lobby.fixed_host))
+    changes = differences or _unapproved_founders(lobby, screen)
     # A device that arrives after the click is not marked, unless another click is due.
-    has_changed = bool(differences) or _has_further_latecomers(lobby, screen)
+    has_changed = bool(changes) or _has_further_latecomers(lobby, screen)
     new = click.screen.new if click and not has_changed else _new_devices(lobby, screen)
     screen = replace(screen, new=new)
     listed = () if click is None else click.listed.values()
@@ -56,7 +57,7 @@ def show_lobby(lobby: Lobby, *, has_signed: bool) -> tuple[Screen, Agreement]:
         shown=screen.id,
         computers=named(computer.identity for computer in screen.computers),
         phones=tuple(phone.name for phone in screen.phones),
-        notes=(*differences, *disputes.values(), *_notes(lobby, screen)),
+        notes=(*changes, *disputes.values(), *_notes(lobby, screen)),
         has_agreed=click is not None,
         must_confirm=click is not None and is_open,
         waiting_for=named(waiting_for),
@@ -90,16 +91,12 @@ def _screen(lobby: Lobby, *, is_due: bool) -> tuple[Screen, list[Text]]:
     draft = click.draft if click and is_due else None
     params = lobby.acceptable_params(draft) if draft else None
     if draft and params and (differences := lobby.differences(draft, params)):
-        founders = [
-            Computer(member, votes=int(slot in draft.validators))
-            for slot, member in enumerate(draft.members)
-        ]
         stacks = zip((member.identity for member in draft.members), draft.stacks, strict=True)
         latecomers = (present if lobby.fixed_host else lobby.required_click.screen).latecomers
         wanted = (each for each in latecomers if not roster.is_removed(each.identity))
         return Screen(
             terms=lobby.required_click.terms,
-            computers=tuple(sorted(founders, key=lambda computer: computer.identity)),
+            computers=tuple(sorted(founders_of(draft), key=lambda computer: computer.identity)),
             latecomers=without_doubles(wanted, map(Entry.of, draft.members)),
             barred=lobby.entries_among(params.barred), stacks=tuple(stacks),
             shows_draft=True, phones=present.phones, other_table=present.other_table,
@@ -116,6 +113,27 @@ def _screen(lobby: Lobby, *, is_due: bool) -> tuple[Screen, list[Text]]:
     removed = {removed for peer in peers for removed in peer.removed}
     barred = dict.fromkeys((*present.barred, *lobby.entries_among(removed)))
     return lobby.seating(replace(present, barred=tuple(barred)), kept), []
+
+
+def _awaits_founders(lobby: Lobby, screen: Screen) -> bool:
+    """Return True if this node is a latecomer, and no table is on offer yet."""
+    is_latecomer = any(computer.identity == lobby.identity for computer in screen.latecomers)
+    return is_latecomer and not screen.other_table
+
+
+def _unapproved_founders(lobby: Lobby, screen: Screen) -> list[Text]:
+    """Return a sentence for each founder that a latecomer would not follow without another click.
+
+    A founder learns of these from the host's draft, which a latecomer does not get to sign.
+    """
+    if lobby.click is None or not _awaits_founders(lobby, screen):
+        return []
+    shown = {computer.member for computer in lobby.click.screen.computers}
+    return [
+        Text("note_plays_too", {"name": computer.member.nickname})
+        for computer in screen.computers
+        if computer.member not in shown and not lobby.is_approved(computer.member)
+    ]
 
 
 def _has_further_latecomers(lobby: Lobby, screen: Screen) -> bool:
@@ -252,7 +270,7 @@ def _latecomer_notes(lobby: Lobby, screen: Screen) -> list[Text]:
         return []
     names = tuple(sorted(computer.member.nickname for computer in screen.latecomers))
     texts = [Text("note_latecomers", {"names": names})]
-    if any(computer.identity == lobby.identity for computer in screen.latecomers):
+    if _awaits_founders(lobby, screen):
         texts.append(Text("note_you_are_latecomer"))
     return texts
 

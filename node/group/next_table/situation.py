@@ -18,7 +18,7 @@ from node.group.next_table.states import Agreed, Joining, Moved, Reason, Signed,
 from node.group.next_table.terms import with_valid_terms
 from node.group.presence import LobbyDescription, Terms
 from node.group.roster import Entry
-from node.replica.genesis import MEMBERS_MAX
+from node.replica.genesis import MEMBERS_MAX, Descriptor
 from node.views.lobby import Agreement
 
 ALONE_MS = 7_000
@@ -307,17 +307,22 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
         An offer that discards rolls or confirms a result needs a click of its own.
         """
-        if not self.offers.open or self.click is None or not self.click.screen.latecomers:
+        if not self.offers.open or self.click is None:
             return []
-        tables = {each.branch.chain_id: each.branch for each in self.facts.table.other_tables}
-        founders, covered = {computer.identity for computer in self.click.screen.computers}, []
-        for offer in (offer for offer in self.offers.open if offer.inviter in founders):
-            table = tables[offer.chain_id].descriptor
+        covered = []
+        for offer in self.offers.open:
+            table = self._descriptor_of(offer)
+            is_from_founder = any(member.identity == offer.inviter for member in table.members)
             is_next = all(o.chain_id == self.own_branch.chain_id for o in table.origins[-1:])
             has_news = offer.view.discards or offer.view.is_finished or offer.result
-            if is_next and not has_news and self.lobby.covers_as_latecomer(table):
+            is_plain = is_from_founder and is_next and not has_news
+            if is_plain and self.lobby.covers_as_latecomer(table):
                 covered.append(offer)
         return covered
+
+    def _descriptor_of(self, offer: Offer) -> Descriptor:
+        branches = (each.branch for each in self.facts.table.other_tables)
+        return next(each.descriptor for each in branches if each.chain_id == offer.chain_id)
 
     @property
     def agreed_offer(self) -> Offer | None:
@@ -329,7 +334,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """
         offered_by = Counter(offer.chain_id for offer in self._covered_offers)
         for offer in self._covered_offers:
-            cheaters = faults_tolerated(len(self.lobby.required_click.screen.computers))
+            cheaters = faults_tolerated(len(self._descriptor_of(offer).members))
             if offered_by[offer.chain_id] > cheaters and not self.lapse_reason(offer):
                 return offer
         return None
