@@ -14,7 +14,7 @@ duration of a block, and yields a `Player` for each node. These rules apply to a
 - Every call can be cancelled. An operation that was already submitted may still take effect.
 - A call that needs the table raises `NoTableError` once the game is over or the node has stopped.
 - A call that has waited for 30 seconds without a quorum raises `OperatorError`, which names the
-  validators that are offline. The node keeps running, and its operation may still take effect.
+  validators without a link. The node keeps running, and its operation may still take effect.
 
 At a table, a node sets the root logger's level to at most `INFO`. It copies the log of the whole
 process to `node.log` in its data directory.

@@ -145,6 +145,6 @@ class TableWatcher:
         if wait.cancelled_caught:
             raise OperatorError(
                 f"the table has had no quorum for {STALL_SECONDS} s: it cannot go on before more "
-                f"validators are back (offline: {', '.join(self._missing)})",
+                f"validators are back (not connected: {', '.join(self._missing)})",
                 ErrorCode.UNAVAILABLE,
             )

@@ -207,11 +207,11 @@ def removed_text(removers: Sequence[str]) -> str:
 def waiting_text(waits_for: int, away: Sequence[str]) -> str:
     """Return the message that the table waits for `waits_for` more validators (PROTOCOL 5).
 
-    It names the players in `away` as offline.
+    This node has no link to the players in `away`. They may well be online, as after its restart.
     """
     needed = plural(waits_for, "more voting player")
     verb = "is" if len(away) == 1 else "are"
-    return f"Waiting for {needed}: {join_names(away)} {verb} offline."
+    return f"Waiting for {needed}: {join_names(away)} {verb} not connected."
 
 
 def waiting_changes(before: TableView, after: TableView) -> list[str]:
@@ -234,7 +234,7 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
         ):
             messages.append(waiting_text(after.quorum_shortfall, after.offline))
         elif before.quorum_shortfall and not after.quorum_shortfall:
-            messages.append("Enough players are back online. Play resumes.")
+            messages.append("Enough players are connected again. Play resumes.")
     if after.next_game.text not in {"", before.next_game.text}:
         messages.append(after.next_game.text)
     if after.version_text and after.version_text != before.version_text:

@@ -106,7 +106,8 @@ def players_text(players: Sequence[PlayerSession]) -> str:
     lines = [f"  {head}  link"]
     for player in players:
         account = player.agreed
-        link = "you" if player.local.is_local else "online" if player.local.connected else "offline"
+        state = "connected" if player.local.connected else "not connected"
+        link = "you" if player.local.is_local else state
         lines.append(
             f"  {pad(account.name, width)}  {account.key}"
             f" {account.balance:>9,} {account.at_stake:>7,}"

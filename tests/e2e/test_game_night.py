@@ -109,7 +109,7 @@ def test_three_computers_and_a_phone_play_a_game_night(room: Room) -> None:
     anna.press("Waiting for Ben", "Continue without Ben")
     carla.press("Continue without Ben")
     for player in anna, carla:
-        player.sees("2 of 2 computers online")
+        player.sees("2 of 2 computers connected")
         expect_colors(player.page.locator("#players"), "ABC")
     for player in (remaining := (anna, carla, dev)):
         bet(player, "field")

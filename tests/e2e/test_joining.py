@@ -52,7 +52,7 @@ async def test_admit_tells_two_devices_of_one_name_apart_and_returns_without_a_q
     view = await computers.view("anna", lambda view: view.quorum_shortfall)
     assert await computers.type("anna", f"admit {view.join_requests[0].id[:6]}") == (
         "You approved carla, who has 0 of 2 approvals. "
-        "Waiting for 1 more voting player: ben is offline."
+        "Waiting for 1 more voting player: ben is not connected."
     )
 
 

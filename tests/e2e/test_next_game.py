@@ -76,7 +76,7 @@ def test_two_computers_continue_and_roll_after_the_third_is_killed_with_bets_up(
         type_line(terminal, "sit\npass 30")
         nodes.wait_for("ben", lambda view: view.layout == 30)
         nodes.processes["carla"].kill()
-        read_until(terminal.stdout, "carla is offline")
+        read_until(terminal.stdout, "carla is not connected")
         nodes.wait_for("anna", lambda view: view.next_game.dealers == ("anna", "ben"))
         type_line(terminal, "continue")
         read_until(terminal.stdout, r"2 of 3 players vote")

@@ -126,7 +126,7 @@ async def test_wait_without_a_quorum_names_the_offline_validator_and_the_table_r
         async with anna.events() as events:
             for wait in partial(session.bet, "pass 10"), events.__anext__:
                 started = trio.current_time()
-                with pytest.raises(OperatorError, match=r"no quorum for 30 s.*offline: Ben"):
+                with pytest.raises(OperatorError, match=r"no quorum for 30 s.*not connected: Ben"):
                     await wait()
                 assert trio.current_time() - started > STALL_SECONDS - 1
             async with trio.open_nursery() as nursery:

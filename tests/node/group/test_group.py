@@ -22,13 +22,14 @@ from node.game.params import encode_params
 from node.game.registry import valid_rules
 from node.group.next_table.situation import ALONE_MS
 from node.group.roles.lobby_host import NewTable
-from node.lifecycle.node import NodeOptions
+from node.lifecycle.node import AtTable, NodeOptions
 from node.network.invite import parse_invite
 from node.replica.genesis import MEMBERS_MAX, Join
 from node.replica.membership import Admit
 from node.runtime.events import WarningsChanged
 from node.storage.keystore import Keys
 from node.storage.table_file import member_of, sign_join
+from node.terminal.table_text import turn_text
 from node.views.table import TableView
 from tests.english import english
 from tests.node.group.groups import (
@@ -188,6 +189,18 @@ async def test_link_of_an_offline_host_resumes_the_unfinished_game(tmp_path: Pat
         await bob.go_home()
         bob.join(link)
         assert (await bob.view()).chain == chain
+
+
+@pytest.mark.slow
+async def test_restarted_node_does_not_call_a_running_player_offline(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        _, bob = await group.table("Ann", "Bob")
+        table = table_of(bob).runtime.table
+        await bob.go_home()
+        bob.node.resume(bob.config, table)
+        await bob.node.stage.wait_for(lambda stage: isinstance(stage, AtTable))
+        text = turn_text(table_of(bob).view())
+        assert text == "Waiting for 1 more voting player: Ann is not connected."
 
 
 @pytest.mark.slow

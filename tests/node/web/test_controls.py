@@ -105,14 +105,14 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     shows(phone, "removed you")
 
     computers["Carla"][0].kill()
-    shows(anna, "2 of 3 computers online")
+    shows(anna, "2 of 3 computers connected")
     press(anna, "Waiting for Carla")
     assert_accessible(anna)
     press(anna, "Continue without Carla")
     shows(anna, "Waiting for Ben to agree.")
     shows(ben, "Anna chose to continue")
     press(ben, "Continue without Carla")
-    shows(anna, "2 of 2 computers online")
+    shows(anna, "2 of 2 computers connected")
     shows(anna, "Locked")
 
     open_players(anna)
@@ -128,7 +128,7 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     for page in (anna, ben):
         assert_accessible(page)
     press(anna, "Play again")
-    shows(anna, "2 of 2 computers online")
+    shows(anna, "2 of 2 computers connected")
     open_players(anna)
     press(anna, "Leave")
     shows(anna, "Leaving does not end the game")

@@ -81,7 +81,7 @@ def test_guest_fails_over_when_serving_node_is_killed(
         for chips in (10, TOO_MUCH, 20):
             tap(wire, chips)
         four_nodes.nodes["Anna"].kill()
-        expect(phone.locator(".toast")).to_contain_text("Anna’s computer went offline")
+        expect(phone.locator(".toast")).to_contain_text("Lost contact with Anna’s computer")
         tap(wire, 7)
         # The phone looks for a better server. Dora wakes up and still reports her old quorum.
         dora = four_nodes.guest_urls["Dora"]

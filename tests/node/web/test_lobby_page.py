@@ -181,7 +181,7 @@ def test_pages_tell_the_truth_about_removals(visit: Visit, start_app: Callable[[
     assert since
     assert all("Anna removed you." in text and "Waiting for Anna" not in text for text in since)
     expect(removed.get_by_role("button", name=re.compile("Continue|Agree"))).to_have_count(0)
-    assert "offline" not in removed.locator("body").inner_text().lower()
+    assert not re.search("not connected|no signal", removed.locator("body").inner_text().lower())
     old = ben.call("table")["view"]["chain"]
     ben.call("remove", {"name": "Anna"})  # Nobody can take a player's own game away.
     ben.wait_for_view(lambda view: view["chain"] != old or view["next_game"]["is_possible"])

@@ -167,4 +167,4 @@ def test_guest_counts_a_second_validator_once_the_change_is_proved(
     start_app("Carl").call("app/join", {"nickname": "Carl", "link": game.link})
     (request,) = game.anna.wait_for_view(lambda view: view["join_requests"])["join_requests"]
     game.anna.call(f"requests/{request['id']}/approve", {})
-    expect(phone.locator(".trust")).to_contain_text("2 of 2 computers online")
+    expect(phone.locator(".trust")).to_contain_text("2 of 2 computers connected")

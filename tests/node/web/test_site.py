@@ -147,7 +147,7 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
         phone.locator("body > .toast").evaluate(RECORD_TOASTS_JS)
         anna.kill()
         phone.locator("#bet-field").click()  # This bet must be applied exactly once.
-        wait_until(lambda: "Anna’s computer went offline" in "".join(phone.evaluate("toasts")))
+        wait_until(lambda: "Lost contact with Anna’s computer" in "".join(phone.evaluate("toasts")))
         final = re.compile(r"^my-chip p[0-7]( striped)?$")
         expect(phone.locator("#bet-field .my-chip")).to_have_class(final)
         phone.goto(f"{site}v1/")  # As from an icon that has lost the fragment.
