@@ -13,6 +13,7 @@ from node.network.address_book import (
     AddressBook,
     AddressEntry,
     genesis_entries,
+    load_address_book,
     validate_address_entry,
 )
 from node.replica.genesis import RULES_VERSION
@@ -203,15 +204,40 @@ def store_admitted(
     Raises:
         OperatorError: A file cannot be written.
     """
+    _store_members(data_dir, table, members, own)
+    entry = next(entry for entry in members if entry.identity == own.identity)
+    is_founder = table.slot_of(own.identity) is not None
+    has_tables = bool(data_dir.last_used() or data_dir.tables())
+    has_played = is_founder or bool(entry.announcement) or has_tables
+    store_new_table(data_dir, table, may_have_voted=has_played, internet=internet)
+
+
+def restore_members(
+    data_dir: DataDir, table: Table, members: Sequence[AddressEntry], own: Computer
+) -> None:
+    """Store a peer's list of a game's members, if this node's own list for `table` lacks this node.
+
+    That happens if a node that is no founder loses its address book. The peer may be at a later
+    table of the game, so the announcements, which are signed for one table, are dropped.
+
+    Raises:
+        OperatorError: The list is invalid, or cannot be written.
+    """
+    book = load_address_book(data_dir.table_dir(table.chain_id).address_book, table)
+    if own.identity not in dict(book.members):
+        entries = [AddressEntry(each.identity, each.nickname, each.addresses) for each in members]
+        validate_member_list(table, entries, own.identity)
+        _store_members(data_dir, table, entries, own)
+
+
+def _store_members(
+    data_dir: DataDir, table: Table, members: Sequence[AddressEntry], own: Computer
+) -> None:
     entry = next(entry for entry in members if entry.identity == own.identity)
     # This node will listen on the port of its own address, and cannot start without one.
     own_entry = AddressEntry(own.identity, entry.nickname, own.addresses)
     entries = [own_entry if other is entry else other for other in members]
     AddressBook(table.chain_id, entries, data_dir.table_dir(table.chain_id).address_book).save()
-    is_founder = table.slot_of(own.identity) is not None
-    has_tables = bool(data_dir.last_used() or data_dir.tables())
-    has_played = is_founder or bool(entry.announcement) or has_tables
-    store_new_table(data_dir, table, may_have_voted=has_played, internet=internet)
 
 
 def _is_original(data_dir: DataDir) -> bool:

@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from node.control.requests import GetStandings
+from node.storage.config import TableDir
 from tests.node.node_processes import NodeProcesses, nodes
 from tests.node.processes import UNTIMED_OPTIONS, run
 from tests.node.simulated_commands import Computers, computers, is_live
@@ -69,9 +70,8 @@ async def test_no_other_file_keeps_a_game_from_resuming(computers: Computers, da
     assert all("restore it from a backup" in message for message in messages)
 
 
-async def test_late_joiner_plays_on_without_address_book_and_after_the_remedy_for_its_store(
-    computers: Computers,
-) -> None:
+async def seat_late_joiner(computers: Computers) -> TableDir:
+    """Let Carla join a running table and sit down. Stop her node, and return its table's files."""
     await computers.open_table(["anna", "ben"], *UNTIMED_OPTIONS)
     computers.start("carla", "join", await computers.type("anna", "invite"), "--no-vote")
     for name in "anna", "ben":
@@ -81,8 +81,13 @@ async def test_late_joiner_plays_on_without_address_book_and_after_the_remedy_fo
     await computers.view("carla", lambda view: view.me >= 0 and is_live(view))
     await computers.type("carla", "sit")
     await computers.stop("carla")
-    table_dir = computers.data_dir("carla").require_current()
+    return computers.data_dir("carla").require_current()
 
+
+async def test_late_joiner_plays_on_without_address_book_and_after_the_remedy_for_its_store(
+    computers: Computers,
+) -> None:
+    table_dir = await seat_late_joiner(computers)
     damage_file(table_dir.address_book, "zeroed")
     computers.start("carla", "run", "--no-vote")
     await computers.view("carla", is_live)
@@ -93,3 +98,28 @@ async def test_late_joiner_plays_on_without_address_book_and_after_the_remedy_fo
         path.rename(computers.root / path.name)
     computers.start("carla", "run", "--no-vote")
     await computers.view("carla", lambda view: view.layout == 10)
+
+
+@pytest.mark.usefixtures("capsys")  # `join` logs the lost store, which must start no thread.
+@pytest.mark.parametrize("has_moved", [False, True], ids=["same table", "continued"])
+async def test_late_joiner_without_address_book_and_store_returns_with_an_invite(
+    computers: Computers, *, has_moved: bool
+) -> None:
+    table_dir = await seat_late_joiner(computers)
+    for path in (*table_dir.root.glob("store.db*"), table_dir.root / "steps.bin"):
+        path.unlink()
+    table_dir.address_book.unlink()
+    refused = computers.start("carla", "run", "--no-vote")
+    await refused.finish()
+    assert "join with an invite" in refused.errors
+    if has_moved:
+        await computers.stop("ben")
+        await computers.view("anna", lambda view: view.next_game.computers == ("anna",))
+        assert "continues at a new table" in await computers.type("anna", "continue")
+
+    computers.start("carla", "join", await computers.type("anna", "invite"), "--no-vote")
+    if has_moved:
+        await computers.view("carla", lambda view: view.offer)
+        await computers.type("carla", "continue")
+    await computers.view("carla", lambda view: view.me >= 0 and is_live(view))
+    assert await computers.type("carla", "pass 10") == "you bet pass 10"

@@ -40,6 +40,7 @@ from node.group.roles.first_table import (
 )
 from node.group.roles.own_history import has_final_block
 from node.group.signature_store import load_void_signatures
+from node.group.stored_tables import restore_members
 from node.network import mdns
 from node.network.address_book import load_address_book
 from node.network.broker_links import open_rendezvous, watch_outage
@@ -368,6 +369,8 @@ class Joiner:
         last = latest_game(game for game in attended if game.is_current or not game.is_left)
         is_over = last is not None and last.has_ended and last.chain_id != chain_id
         if last is not None and last.table is not None:
+            data_dir = self._group.player.data_dir
+            restore_members(data_dir, last.table, admission.answer[0].members, self.own)
             self._adopt_relays(last.table)
             self._return_to(last.table)
         elif is_over or self._is_closed_to_me(descriptor):
