@@ -8,7 +8,7 @@ import trio
 
 from node.api.events import DiceRolled, dice_rolled
 from node.api.watcher import AwaitedRoll, TableWatcher
-from node.control.commands import Play, Refused, parse_line, refusal_text
+from node.control.commands import Play, Refused, not_playable, parse_line, refusal_text
 from node.errors import OperatorError
 from node.game.operations import Ready, Roll, bets_of, for_roll
 from node.game.receipts import Receipt, ReceiptCode, describe
@@ -114,13 +114,14 @@ class Session:
     async def _parse(self, text: str) -> Play:
         await self._watcher.table()
         self._state()  # The view of a session that has ended would show another one.
-        match parse_line(text, self._table.view(self.number), self._table.rules, has_help=False):
+        view = self._table.view(self.number)
+        match parse_line(text, view, self._table.rules, is_terminal=False):
             case Play() as play:
                 return play
             case Refused(reason):
                 raise RefusedError(reason)
             case _:
-                raise RefusedError(f"{text!r} is neither a bet nor a command that plays or votes")
+                raise RefusedError(not_playable(text).text)
 
     async def _call_roll(self, roll: AwaitedRoll) -> None:
         """Ask for the roll, and wait until it is settled or asking again could succeed."""

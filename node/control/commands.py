@@ -74,6 +74,11 @@ COMMAND_NAMES = (
     "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
     "restore", "guests", "invite", "hall", "address", "agree", "accept",
 )  # fmt: skip
+_TERMINAL_WORDS = frozenset((
+    "table", "quit", "help", "games", "players", "game", "admit", "remove", "continue", "start",
+    "new", "standings", "restore", "guests", "invite", "hall", "address", "accept", "let",
+))  # fmt: skip
+"""The first words of commands that neither play nor vote, and which `node.api` therefore lacks."""
 QUIT_WORDS = frozenset(("quit", "exit", "q"))
 _FILLER_WORDS = frozenset(
     ("all", "everything", "me", "them", "it", "im", "i'm", "my", "the", "bets")
@@ -195,14 +200,25 @@ def _too_long(line: str) -> Refused:
     return Refused(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
 
 
-def parse_line(line: str, view: TableView, rules: GameRules, *, has_help: bool = True) -> Command:
+def not_playable(line: str) -> Refused:
+    """Return the refusal of a command that only a terminal has."""
+    return Refused(f"{line!r} is neither a bet nor a command that plays or votes")
+
+
+def parse_line(
+    line: str, view: TableView, rules: GameRules, *, is_terminal: bool = True
+) -> Command:
     """Parse one line of player input, given the current state of the table.
 
-    Without `has_help`, the refusal of an unknown bet does not suggest the `help` command.
+    Without `is_terminal`, a refusal suggests only bets and commands that play or vote.
     """
     if len(line) > LINE_CHARS_MAX:
         return _too_long(line)
     words, rules = line.lower().split(), view.current_rules(rules)
+    if not (is_terminal or _TERMINAL_WORDS.isdisjoint(words[:1])):
+        return not_playable(line)
+    if words[:1] == ["agree"]:
+        return _parse_agreement(" ".join(words[1:]), view, is_terminal=is_terminal)
     if request := _parse_next_game(words, view) or _parse_group_command(words, view):
         return request
     if words[:1] not in (["help"], ["?"]):
@@ -258,11 +274,10 @@ def parse_line(line: str, view: TableView, rules: GameRules, *, has_help: bool =
         case ["same", "bet"]:
             return _same_bet(view, rules)
         case [word, *_] if word in COMMAND_NAMES:
-            return Refused(
-                f"can't understand {' '.join(words)!r}: type `help {word}` to see how to use it"
-            )
+            advice = f": type `help {word}` to see how to use it" if is_terminal else ""
+            return Refused(f"can't understand {' '.join(words)!r}{advice}")
         case _:
-            return _parse_bet(words, view, rules, has_help=has_help)
+            return _parse_bet(words, view, rules, is_terminal=is_terminal)
 
 
 def refusal_text(
@@ -331,8 +346,6 @@ def _parse_group_command(words: Sequence[str], view: TableView) -> RemoteCommand
             return Refused("add a player's name, as in `remove NAME`")
         case ["remove", *name]:
             return RemovePlayer(" ".join(name))
-        case ["agree", *code]:
-            return _parse_agreement(" ".join(code), view)
         case ["leave", "table"]:
             return LeaveTable()
         case _:
@@ -344,11 +357,12 @@ def motion_code(motion: MotionView) -> str:
     return digest("motion", motion.guests.encode())[:MOTION_CODE_BYTES].hex()
 
 
-def _parse_agreement(code: str, view: TableView) -> Play | Refused:
+def _parse_agreement(code: str, view: TableView, *, is_terminal: bool) -> Play | Refused:
     for motion in view.motions:
         if motion.kind == "remove_guests" and motion_code(motion) == code:
             return Play((RemoveGuests(bytes.fromhex(motion.guests)),))
-    return Refused(f"no open vote has the code {code!r}: `table` shows the open votes")
+    advice = ": `table` shows the open votes" if is_terminal else ""
+    return Refused(f"no open vote has the code {code!r}{advice}")
 
 
 def _parse_invitation(words: Sequence[str]) -> RequestCommand | Refused | None:
@@ -497,24 +511,28 @@ def _applicant_text(request: JoinRequestView) -> str:
 
 
 def _parse_bet(
-    words: Sequence[str], view: TableView, rules: GameRules, *, has_help: bool
+    words: Sequence[str], view: TableView, rules: GameRules, *, is_terminal: bool
 ) -> Command:
     parsed = rules.parse_bet(words, view.board, view.own_bets)
     if isinstance(parsed, str):
-        advice = "; `help bets` lists them" if has_help and parsed.endswith(" is not a bet") else ""
-        return Refused(parsed + advice + _hint(parsed, words, view, rules))
+        is_unknown = parsed.endswith(" is not a bet")
+        advice = "; `help bets` lists them" if is_terminal and is_unknown else ""
+        commands = [name for name in COMMAND_NAMES if is_terminal or name not in _TERMINAL_WORDS]
+        return Refused(parsed + advice + _hint(parsed, words, view, rules, commands))
     return Play((place(view.session, parsed),))
 
 
-def _hint(error: str, words: Sequence[str], view: TableView, rules: GameRules) -> str:
+def _hint(
+    error: str, words: Sequence[str], view: TableView, rules: GameRules, commands: Sequence[str]
+) -> str:
     """Return a "did you mean" or example suffix for an unknown-bet error, else ""."""
-    vocabulary = [*(form.split()[0] for form, _ in rules.bet_help), *COMMAND_NAMES]
+    vocabulary = [*(form.split()[0] for form, _ in rules.bet_help), *commands]
     unknown_word = next((word for word in words if error == f"{word!r} is not a bet"), None)
     if unknown_word is None or unknown_word in vocabulary:
         return ""
     board, bets = view.board, view.own_bets
     for suggestion in difflib.get_close_matches(unknown_word, vocabulary, 1, SUGGESTION_CUTOFF):
-        if suggestion in COMMAND_NAMES:
+        if suggestion in commands:
             return f". Did you mean `{suggestion}`?"
         corrected = [suggestion if word == unknown_word else word for word in words]
         parsed = rules.parse_bet(corrected, board, bets)

@@ -1,5 +1,6 @@
 """Bets, rolls, events and refusals through `node.api`."""
 
+import re
 from collections.abc import Awaitable, Callable
 from functools import partial
 
@@ -19,6 +20,7 @@ from node.api import (
     join_table,
     local_table,
 )
+from node.control.commands import COMMAND_NAMES
 from node.runtime import events as runtime_events
 from tests.node.processes import UNTIMED_RULES
 
@@ -101,6 +103,21 @@ async def test_bet_while_the_dice_are_out_is_placed_for_the_next_roll() -> None:
             await other.bet("field 5")
         view = await ben.view()
         assert (view.rolls, [bet.name for bet in view.own.bets]) == (1, ["field"])
+
+
+async def test_refusal_suggests_no_command_that_only_a_terminal_has() -> None:
+    async with host_table("Anna", rules=UNTIMED_RULES) as anna:
+        session, suggested = await anna.sit(), set[str]()
+        for word in (*COMMAND_NAMES, "let"):
+            for text in f"{word} x y", f"{word}x":
+                with pytest.raises(RefusedError) as refusal:
+                    await session.command(text)
+                suggested.update(re.findall(r"`(\w+)", str(refusal.value)))
+        assert suggested & {*COMMAND_NAMES, "let"} <= {
+            "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "open",
+            "finish", "lock", "unlock", "end", "same", "rebuy", "pause", "resume", "agree",
+        }  # fmt: skip
+        assert "roll" in suggested
 
 
 async def test_refusal_says_why_and_changes_nothing() -> None:
