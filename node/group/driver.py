@@ -50,7 +50,7 @@ from node.replica.genesis import NONCE_BYTES, chain_id_of
 from node.replica.names import normalize_name
 from node.results.report import ID_CHARS
 from node.storage.table_file import Table
-from node.texts import Text
+from node.texts import Text, join_names
 from node.views.lobby import PhoneStart
 from node.watched import Watched
 from transport.base import Counters, LinkFault
@@ -241,8 +241,9 @@ class Driver:
             case LogTransition(old, new, reason):
                 log.log(
                     logging.WARNING if reason is AutoReason.VOTES_LOST else logging.INFO,
-                    "next table state=%s was=%s reason=%s game=%s table=%s", _name_of(new),
-                    _name_of(old), reason, _game_of(new), _table_of(new), extra=RECORDED,
+                    "next table state=%s was=%s reason=%s game=%s table=%s players=%s",
+                    _name_of(new), _name_of(old), reason, _game_of(new), _table_of(new),
+                    join_names(_players_of(new)) or None, extra=RECORDED,
                 )  # fmt: skip
                 if isinstance(new, Moved):
                     self.group.wake()
@@ -381,3 +382,17 @@ def _table_of(state: State) -> str | None:
             return table.chain_id.hex()
         case _:
             return None
+
+
+def _players_of(state: State) -> list[str]:
+    """Return the names of the next table's founders, or of the players at an offered table."""
+    match state:
+        case Agreed(click) | Syncing(click) | Signed(click):
+            founders = click.listed.values() or click.screen.computers  # A new click lists none.
+            return sorted(computer.member.nickname for computer in founders)
+        case Joining(offer):
+            return list(offer.view.names)
+        case Moved(table):
+            return sorted(member.nickname for member in table.descriptor.members)
+        case _:
+            return []

@@ -250,5 +250,6 @@ async def test_lobby_is_in_the_log(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         (anna,) = await group.table("Anna")
         lines = map(parse_line, (anna.data_dir.root / LOG_FILE).read_text().splitlines())
-        states = [line["state"] for line in lines if line["event"] == "next table"]
-        assert [state for state, _ in groupby(states)] == ["agreed", "moved", "playing"]
+        steps = [(s["state"], s.get("players")) for s in lines if s["event"] == "next table"]
+        expected = [("agreed", "Anna"), ("moved", "Anna"), ("playing", None)]
+        assert [step for step, _ in groupby(steps)] == expected
