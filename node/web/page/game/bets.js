@@ -64,7 +64,7 @@ export function blockedReason(game) {
   if (game.view.ended) return t("table.status.ended.title");
   if (game.isHalted) return t("table.status.halted.title");
   if (game.isCutOff) return t("table.status.cutOff.title");
-  if (game.rolling) return t("table.blocked.rolling");
+  if (game.rolling) return t(game.view.match ? "plain.refused.rolling" : "table.blocked.rolling");
   if (game.waitingFor.length)
     return t("table.blocked.paused", {
       name: formatNames(game.waitingFor),

@@ -7,6 +7,7 @@ import { TAP_GUARD_MS } from "../../game/next_step.js";
 import { game, redraw } from "../../lib/store.js";
 import { t } from "../../texts/catalog.js";
 import { $, h } from "../../ui/dom.js";
+import { refusesHeldTap } from "./stage.js";
 import { state } from "./state.js";
 
 const guard = state.betToWin;
@@ -33,7 +34,7 @@ export function updateBetToWin() {
 export function betToWinItem({ name, amount, total }) {
   const isGuarded = Boolean(guard.guardTimer);
   const onclick = () => {
-    if (isGuarded) return;
+    if (refusesHeldTap(game) || isGuarded) return;
     $("forecast").focus(); // The button is about to vanish.
     placeBet(name, amount);
   };

@@ -17,6 +17,7 @@ import { betToWinItem, updateBetToWin } from "./bet_to_win.js";
 import { chipRow } from "./chips.js";
 import { roomyScreen } from "./felt.js";
 import { closingText, raceRows, soleLeader } from "./race.js";
+import { refusesHeldTap } from "./stage.js";
 import { state } from "./state.js";
 
 /** @type {Record<string, string>} The bet from before the target that a card continues. */
@@ -66,7 +67,7 @@ function card(name) {
     {
       id: `bet-${name.replace(" ", "-")}`,
       "aria-disabled": refusal || isGuarded ? "true" : null,
-      onclick: () => isGuarded || (refusal ? toast(refusal) : act()),
+      onclick: () => refusesHeldTap(game) || isGuarded || (refusal ? toast(refusal) : act()),
     },
     h("span.what", h("b", titleOf(name)), " ", h("small", plainBet(game, name)?.[1])),
     chipRow(stakes, 1),

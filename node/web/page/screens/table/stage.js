@@ -10,6 +10,7 @@ import { hasControls } from "../../lib/viewer.js";
 import { msUntil } from "../../net/clock.js";
 import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
+import { toast } from "../../ui/dialog.js";
 import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
 import { diceCount } from "../../verify/bets.js";
@@ -60,6 +61,24 @@ export const hidesResult = (game) => isLanding() && !game.hasBetSinceRoll;
  */
 export const hidesEnding = ({ view }) =>
   view.match?.is_over ? isMoving() : view.ended && isLanding();
+
+/**
+ * Return true while the felt stays as it was before the roll.
+ *
+ * @param {Game} game
+ */
+export const holdsFelt = (game) => hidesResult(game) || hidesEnding(game);
+
+/**
+ * Return true, and say why, if a match's bet has been tapped on a felt that is held. What it offers
+ * was for the roll that is over.
+ *
+ * @param {Game} game
+ */
+export function refusesHeldTap(game) {
+  if (holdsFelt(game)) toast(t("plain.refused.rolling"));
+  return holdsFelt(game);
+}
 
 /**
  * Let the dice tumble at once, while the table decides on the viewer's throw.

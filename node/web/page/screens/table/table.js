@@ -23,7 +23,7 @@ import { drawFelt, roomyScreen } from "./felt.js";
 import { drawSideBoard } from "./match_board.js";
 import { drawRail } from "./rail.js";
 import { isLanding } from "./roll.js";
-import { drawStage, hidesEnding, hidesResult } from "./stage.js";
+import { drawStage, holdsFelt } from "./stage.js";
 import { state } from "./state.js";
 import * as topBar from "./top_bar.js";
 import "./input.js";
@@ -60,7 +60,7 @@ export function drawTable() {
   if (isBigScreen) label($("felt"), match ? "race.label" : "document.felt");
   else label($("side"), match ? "race.label" : "document.side");
   drawStage(game);
-  const isHeld = hidesResult(game) || hidesEnding(game);
+  const isHeld = holdsFelt(game);
   $("table").classList.toggle("decided", Boolean(match?.is_over) && !isLanding());
   markHeldBets(isHeld && !blockedReason(game));
   if (!isHeld && !isBigScreen) patch($("bar"), topBar.render({ app, game }));
