@@ -14,7 +14,7 @@ from node.terminal.console import ReadLine, print_answer, print_invite, tell
 from node.terminal.execute import send_request
 from node.terminal.status_text import lobby_advice, seat_questions
 from node.texts import Wording
-from node.views.lobby import WAITS_FOR_START, LobbyView
+from node.views.lobby import LobbyView
 from node.views.wording import as_sentence
 
 
@@ -74,7 +74,7 @@ class LobbyConsole:
         The sentences are kept apart so that `show` can skip those that it printed last time.
         """
         agreement, params = lobby.agreement, decode_params(lobby.params)
-        names = ", ".join(each.name for each in lobby.players if each.note != WAITS_FOR_START)
+        names = ", ".join(each.name for each in lobby.players if not each.is_latecomer)
         people = f"{len(agreement.computers)} of {lobby.seats} seats taken: {names}."
         if len(agreement.computers) < lobby.seats == MEMBERS_MAX:
             people = f"In the lobby: {names}."

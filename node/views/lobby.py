@@ -23,10 +23,6 @@ def address_text(address: str) -> str:
     return f"through the {address}" if address in {RELAY, PROXY} else f"from {address}"
 
 
-WAITS_FOR_START = Text("applicant_waits")
-"""The `LobbyPlayer.note` of a computer that has found the lobby full."""
-
-
 class AddressView(msgspec.Struct, frozen=True, kw_only=True):
     """An address from which phones have joined at this computer. Only its owner sees it.
 
@@ -127,13 +123,15 @@ class LobbyPlayer(msgspec.Struct, frozen=True):
     """A player in a lobby.
 
     Only the host gets `request`, the id with which it can decline the player's join request, and
-    `note`, a warning such as "on a new device".
+    `note`, a warning such as "on a new device". `is_latecomer` marks a computer that has found the
+    lobby full, and joins after the start.
     """
 
     name: str
     kind: Literal["computer", "phone"]
     request: str = ""
     note: Wording = ""
+    is_latecomer: bool = False
 
 
 class LobbyView(msgspec.Struct, frozen=True, kw_only=True):

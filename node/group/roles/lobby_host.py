@@ -48,7 +48,7 @@ from node.storage.keystore import credentials_of
 from node.storage.stored_lobby import StoredLobby, last_table_id, save_lobby
 from node.storage.table_file import Table
 from node.texts import Text
-from node.views.lobby import WAITS_FOR_START, LobbyPlayer, LobbyView
+from node.views.lobby import LobbyPlayer, LobbyView
 from transport.base import Address
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import LinkListener
@@ -192,7 +192,7 @@ class LobbyHost:
             for view in arrivals
         )
         latecomers = (
-            LobbyPlayer(request.applicant.nickname, "computer", request.id, WAITS_FOR_START)
+            LobbyPlayer(request.applicant.nickname, "computer", request.id, is_latecomer=True)
             for request in group.admission.latecomers(facts)
         )
         bluetooth_warning = hosting_warning() if group.player.bluetooth else ""

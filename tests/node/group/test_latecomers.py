@@ -20,7 +20,7 @@ from node.replica.genesis import Join, lobby_id_of
 from node.replica.membership import EndGame
 from node.storage.table_file import member_of, sign_join
 from node.texts import Text
-from node.views.lobby import WAITS_FOR_START, LobbyView
+from node.views.lobby import LobbyView
 from node.views.table import TableView
 from tests.node.group.groups import (
     PARAMS,
@@ -112,7 +112,7 @@ async def test_host_who_declines_a_latecomer_after_start_does_not_approve_it(
     async with party(tmp_path) as group:
         ann, bob, cy = await full_lobby(group)
         lobby = await ann.lobby(naming("Cy"))
-        assert (lobby.players[-1].name, lobby.players[-1].note) == ("Cy", WAITS_FOR_START)
+        assert [each.name for each in lobby.players if each.is_latecomer] == ["Cy"]
         await ann.control.call(StartGame(lobby.agreement.shown))
         await ann.control.call(DecideRequest(lobby.players[-1].request, "decline"))
         assert "Ann" in await cy.error()

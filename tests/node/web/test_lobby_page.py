@@ -206,3 +206,23 @@ def test_guest_who_changes_browsers_just_before_the_start_keeps_their_name(
     view = anna.wait_for_view(lambda view: len(view["players"]) > 1)
     assert [player["name"] for player in view["players"]] == ["Anna", "Ben"]
     expect(phone.locator("#lobby")).to_have_count(0)
+
+
+def test_host_sees_who_waits_because_the_lobby_is_full(show: Open) -> None:
+    seated = (*LOBBY.players, LobbyPlayer("Ben", "computer", "1"))
+    players = (*seated, LobbyPlayer("Cy", "computer", "2", is_latecomer=True))
+    lobby = replace(LOBBY, players=players, agreement=Agreement(computers=("Anna", "Ben")))
+    page = show(AppState(stage="lobby", lobby=lobby))
+    rows = page.locator(".arrivals .who")
+    expect(rows).to_have_text(["Anna (you)", "Ben", "CyLobby full: joins after the start"])
+    expect(page.locator(".arrivals .down")).to_have_count(0)
+    expect(page.locator(".agreement")).to_be_empty()  # The rows name the computers already.
+
+
+def test_ninth_player_is_welcomed_with_a_chip_in_their_color(show: Open) -> None:
+    players = tuple(LobbyPlayer(f"P{n}", "computer") for n in range(9))
+    lobby = replace(LOBBY, is_host=False, you="P8", players=players)
+    page = show(AppState(stage="lobby", lobby=lobby))
+    avatar = page.locator(".arrivals .avatar").last
+    color = avatar.evaluate("(avatar) => getComputedStyle(avatar).backgroundColor")
+    expect(page.locator(".hero")).to_have_css("background-color", color)

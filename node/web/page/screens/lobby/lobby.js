@@ -170,7 +170,7 @@ const startControls = ({ agreement, is_host: isHost, host, players }) =>
       isHost ? post("app/start", click) : post("app/ready", { shown: click.shown }),
     cancel: () => post("app/cancel"),
     awaiting: isHost ? "" : t("lobby.waitingForStart", { host }),
-    listed: players.map(({ name }) => name),
+    listed: players.filter((player) => !player.is_latecomer).map(({ name }) => name),
   });
 
 /** @param {LobbyState} lobby @param {Pick<Api<"LobbyPlayer">, "name" | "request">} player */

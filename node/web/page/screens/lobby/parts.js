@@ -46,13 +46,14 @@ export function statusText(key, values = {}) {
 export function arrivals({ players, you, addresses, is_table: isTable, is_host: isHost }, decline) {
   const { query } = state;
   /** @param {[number, Api<"LobbyPlayer">]} entry */
-  const row = ([index, { name, kind, request, note }]) =>
+  const row = ([index, { name, kind, request, note, is_latecomer: isLatecomer }]) =>
     h(
       "li",
       avatar(name, index),
       rowText(
         (isHost ? index === 0 : name === you) ? t("lobby.you", { name }) : name,
-        !isTable && sharedAddress(addresses, name), // Everybody sees the table's screen.
+        // Everybody sees the table's screen, so it shows no address.
+        isLatecomer ? t("lobby.latecomer") : !isTable && sharedAddress(addresses, name),
         nodeText(note),
       ),
       index === 0 && h("em.tag", t("lobby.hostTag")),
