@@ -41,6 +41,7 @@ function draw() {
   const ended = endedScreen();
   const screen = ended || results.render() || (isHome ? home : lobby).render(state);
   patch($("screen"), screen);
+  if ($("table").hidden !== Boolean(screen)) scrollTo(0, 0);
   $("table").hidden = Boolean(screen);
   if (game && !screen) drawTable();
   if (hasControls) {

@@ -1,6 +1,6 @@
 """Act on any screen of the page as a player would, and wait for what it shows."""
 
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Page, ViewportSize, expect
 
 SET_HIDDEN_JS = """(value) => {
   Object.defineProperty(document, "hidden", { value, configurable: true });
@@ -41,3 +41,11 @@ def skip_ahead(page: Page, ms: int) -> None:
 
 def shows(page: Page, heading: str) -> None:
     expect(page.get_by_role("heading", name=heading)).to_be_visible()
+
+
+def with_large_font(page: Page, size: ViewportSize) -> Page:
+    """Set the browser's font size to 24 px, and the size of the window."""
+    page.context.new_cdp_session(page).send("Page.setFontSizes", {"fontSizes": {"standard": 24}})
+    page.set_viewport_size(size)
+    expect(page.locator("body")).to_have_css("font-size", "22.5px")
+    return page

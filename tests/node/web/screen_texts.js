@@ -15,7 +15,7 @@ function isClipped(node) {
   for (let parent = node.parentElement; parent !== document.body; parent = parent.parentElement) {
     const [box, style] = [parent.getBoundingClientRect(), getComputedStyle(parent)];
     if (style.display === "contents") continue;
-    if (box.width <= 1) return false; // It is for screen readers.
+    if (box.width < 2) return false; // It is for screen readers, and 1px grows with the font.
     scrolls ||= ["auto", "scroll"].includes(style.overflowY);
     if (style.overflow === "visible" && !parent.matches(BOXES)) continue;
     if (text.left < box.left - 1 || text.right > box.right + 1) return true;

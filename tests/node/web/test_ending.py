@@ -4,6 +4,7 @@ import re
 from collections.abc import Callable
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
 from node.results.report import NewDevice
@@ -13,11 +14,12 @@ from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import Visit, play_one_roll
+from tests.node.web.languages import text_problems
 from tests.node.web.layout import PHONE, SMALL
-from tests.node.web.pages import shows
+from tests.node.web.pages import shows, with_large_font
 from tests.node.web.phones import ask_for_seat
 from tests.node.web.playing import bet_on_field, place_first_bet
-from tests.node.web.staged_matches import ENDING, show_ending
+from tests.node.web.staged_matches import ENDING, RULES, TARGET, show_ending
 from tests.node.web.staged_tables import (
     Open,
     show,
@@ -117,12 +119,32 @@ def test_winners_screen_tells_nothing_before_first_place_appears(show: Open) -> 
     expect(page.locator(".victory .confetti")).to_be_visible()
 
 
-def test_podium_fits_a_phone_with_a_large_font(show: Open) -> None:
-    page = show_ending(show(ENDING), {"Anna": 5, "Ben": 9, "Carla": 1})
-    page.context.new_cdp_session(page).send("Page.setFontSizes", {"fontSizes": {"standard": 24}})
-    page.set_viewport_size(PHONE)
-    expect(page.locator("body")).to_have_css("font-size", "22.5px")
-    assert page.evaluate("document.documentElement.scrollWidth") <= PHONE["width"]
+@pytest.mark.parametrize("net", [-50, 90], ids=["lost", "won"])
+def test_result_fits_a_phone_with_a_large_font(show: Open, net: int) -> None:
+    page = show_ending(show(ENDING), {"Anna": net, "Ben": 9, "Carla": 1})
+    for size in PHONE, SMALL:
+        with_large_font(page, size)
+        assert page.evaluate("document.documentElement.scrollWidth") <= size["width"]
+        assert text_problems(page, ()) == []
+    page.get_by_role("button", name="Ledger and charts").click()
+    page.locator("#sheet .ledger").wait_for()
+    assert text_problems(page, ()) == []
+
+
+def test_language_sheet_fits_a_phone_with_a_large_font(show: Open) -> None:
+    page = with_large_font(show(TARGET, RULES), SMALL)
+    page.locator("#open-players").click()
+    page.get_by_role("button", name="Language").click()
+    page.get_by_role("button", name="Deutsch").wait_for()
+    assert text_problems(page, ()) == []
+
+
+def test_result_starts_at_its_top_after_a_table_that_was_scrolled(show: Open) -> None:
+    page = with_large_font(show(replace(TARGET, chain=ENDING.chain), RULES), SMALL)
+    page.locator("#primary").scroll_into_view_if_needed()
+    assert page.evaluate("scrollY") > 0
+    show_ending(page, {"Anna": 5, "Ben": 9, "Carla": 1})
+    expect(page.locator(".summary h1")).to_be_in_viewport(ratio=1)
 
 
 def test_ending_offers_to_merge_the_row_of_a_new_device(show: Open) -> None:
