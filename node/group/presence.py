@@ -296,6 +296,7 @@ class Presence(Record, frozen=True):
         welcomes: 1 if the recipient joins the node's table, and nobody moves the other way.
         cluster: Present if the node has a cluster secret.
         voided: The ids of the tables of its game whose signatures the node has voided.
+        has_admitted: For a recipient at another table, 1 if it is a member of `table`.
     """
 
     sender: Computer
@@ -323,6 +324,7 @@ class Presence(Record, frozen=True):
     welcomes: Bit = 0
     cluster: Annotated[tuple[ClusterStatus, ...], _OPTIONAL] = ()
     voided: Annotated[tuple[Bytes32, ...], Meta(max_length=VOIDED_MAX)] = ()
+    has_admitted: Bit = 0
 
 
 def presence_frame(presence: Presence) -> bytes:

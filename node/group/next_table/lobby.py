@@ -134,6 +134,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         devices: Those that would play in a new game, and are marked if they are new.
         members: Those of an unfinished game. A table that continues it removes the barred ones.
         validators: The identity keys of the stopped table's validators.
+        willing: The identity keys of its members that want to vote, according to its state.
         gone_ahead: The identity keys of the computers that have just founded a full table.
     """
 
@@ -151,6 +152,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     devices: Sequence[Entry] = ()
     members: Sequence[Entry] = ()
     validators: Collection[bytes] = ()
+    willing: Collection[bytes] = ()
     gone_ahead: Collection[bytes] = ()
 
     @property
@@ -299,13 +301,14 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Return the founders among `computers` and the latecomers, each sorted by identity key.
 
         The stopped table's validators come first, because only they can vouch for its final bets.
-        Then come those that want to vote. A validator's wish to vote does not count, because it
+        Then come the `willing` members. The wish in a presence does not count, because its sender
         could tell each node something else, and the nodes would then list different founders.
         """
 
         def rank(computer: Computer) -> tuple[bool, bool, bytes]:
-            is_validator = computer.identity in self.validators
-            return not is_validator, not (is_validator or computer.votes), computer.identity
+            key = computer.identity
+            is_validator = key in self.validators
+            return not is_validator, not (is_validator or key in self.willing), key
 
         ranked = sorted(computers, key=rank)
         by_key = attrgetter("identity")

@@ -24,14 +24,18 @@ later.
 """
 
 
+def is_overdue(lobby: Lobby) -> bool:
+    """Return True if the other computers have had `GRACE_MS` to found the table."""
+    since_ms = None if lobby.click is None else lobby.click.since_ms
+    return since_ms is not None and lobby.facts.now_ms >= since_ms + GRACE_MS
+
+
 def show_lobby(lobby: Lobby, *, has_signed: bool) -> tuple[Screen, Agreement]:
     """Return the screen to which the player can agree, and its description for a user interface.
 
     `has_signed` is True while this node's consent has its signature of the host's draft.
     """
-    click, own = lobby.click, lobby.identity
-    since_ms = None if click is None else click.since_ms
-    is_late = since_ms is not None and lobby.facts.now_ms >= since_ms + GRACE_MS
+    click, own, is_late = lobby.click, lobby.identity, is_overdue(lobby)
     screen, differences = _screen(lobby, is_due=is_late or bool(lobby.fixed_host))
     changes = differences or _unapproved_founders(lobby, screen)
     # A device that arrives after the click is not marked, unless another click is due.
@@ -199,10 +203,11 @@ def _waiting_for(lobby: Lobby, *, is_late: bool, differs: bool, has_signed: bool
     if lobby.fixed_host and not lobby.is_drafter:  # A joiner hears only from the host.
         is_refused = is_late and not (differs or has_signed)
         return [host] if is_refused else []
-    if not (lobby.is_founder or differs):  # The founders sign among themselves.
-        return [key for key in lobby.missing() if key not in lobby.gone_ahead]
+    is_latecomer = not (lobby.is_founder or differs)
     if (missing := lobby.missing()) or not (is_late and lobby.may_sign):
-        return missing
+        return [key for key in missing if not (is_latecomer and key in lobby.gone_ahead)]
+    if is_latecomer and lobby.consents[host].draft:  # The founders sign among themselves.
+        return _idle(lobby, click.listed) or [host]
     if draft is None and (out_of_step := lobby.out_of_step()):
         return out_of_step
     voiders = () if draft is None else lobby.voiders(draft)
@@ -215,9 +220,13 @@ def _waiting_for(lobby: Lobby, *, is_late: bool, differs: bool, has_signed: bool
     if draft is None or not has_signed:
         return [host]
     # If a founder is not linked, or works on another draft, the host may be the cause.
-    idle = (key for key in lobby.unsigned(draft) if key in click.listed)
+    return _idle(lobby, (key for key in lobby.unsigned(draft) if key in click.listed)) or [host]
+
+
+def _idle(lobby: Lobby, founders: Iterable[bytes]) -> list[bytes]:
+    """Return those of `founders`, who have all agreed, that send neither draft nor signature."""
     consents = lobby.consents
-    return [key for key in idle if not (consents[key].draft or consents[key].accept)] or [host]
+    return [key for key in founders if not (consents[key].draft or consents[key].accept)]
 
 
 def _notes(lobby: Lobby, screen: Screen) -> list[Text]:

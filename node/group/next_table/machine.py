@@ -140,8 +140,8 @@ class NextTable:
                 withdrawn := now.withdrawal_reason(click)
             ):
                 return Change(Stopped(), withdrawn)
-            case Agreed(click), None if agreed := now.agreed_offer:
-                return Change(Joining(agreed, now_ms + JOIN_MS, click), Reason.FOUNDED_BY_OTHERS)
+            case Agreed(click) | Syncing(click), None if agreed := now.agreed_offer:
+                return _ask(now, agreed, Reason.FOUNDED_BY_OTHERS, click)
 
             # The signature of a move that has failed (PROTOCOL 15.6). The same click would lead to
             # the same draft, which is void by then.
@@ -172,7 +172,7 @@ class NextTable:
 
             # Another table of the group (PROTOCOL 15.5).
             case Stopped() | Agreed() | Syncing() | Signed(), AcceptOffer(offer, reason):
-                return Change(Joining(offer, now_ms + JOIN_MS), reason)
+                return _ask(now, offer, reason)
             case Joining(), Cancel(reason):
                 return Change(Stopped(), reason, memory=memory.declining(now.offers.open, now_ms))
             case state, Cancel():
@@ -274,6 +274,13 @@ def _move_to_founded(now: Situation, table: Table) -> Change:
     store = StoreFoundedTable(table, click.screen)
     effects = StoreSignatures(signed), store, StoreSignatures(signed.leave())
     return Change(Moved(table, click), Reason.ALL_SIGNED, effects)
+
+
+def _ask(now: Situation, offer: Offer, reason: enum.StrEnum, click: Click | None = None) -> Change:
+    """Ask for a seat at the table of `offer`. `click` is that of a latecomer."""
+    now_ms = now.facts.now_ms
+    memory = now.memory.asking(offer, now_ms)
+    return Change(Joining(offer, now_ms + JOIN_MS, click), reason, memory=memory)
 
 
 def _may_take(now: Situation, seat: TakeSeat) -> bool:

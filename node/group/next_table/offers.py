@@ -60,6 +60,11 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
         return digest("offer", encode((self.chain_id, self.result, terms)))
 
     @property
+    def is_rival(self) -> bool:
+        """True if the table is a branch of this game whose computers could come to the node's."""
+        return self.meeting is not None and not self.meeting.is_return
+
+    @property
     def replaces_own_table(self) -> bool:
         """True if joining means that the node's own game counts at another table from now on."""
         return self.meeting is not None or bool(self.result)
@@ -94,6 +99,7 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
         declined_until_ms: Until when the player does not want to be offered the peer's table.
         failed_until_ms: Until when the peer's table is not offered, because joining it has failed.
         failure: A sentence on the last such failure, or "".
+        asked_ms: When the node last asked the peer for a seat.
         bound_for: The table that the peer is joining. A moving computer has no link for a while.
         gone_ahead: The members that have founded a full table, each with the time that it was last
             heard at this one.
@@ -102,6 +108,7 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
     declined_until_ms: Mapping[bytes, int] = {}
     failed_until_ms: Mapping[bytes, int] = {}
     failure: Wording = ""
+    asked_ms: Mapping[bytes, int] = {}
     bound_for: Mapping[bytes, bytes] = {}
     gone_ahead: Mapping[bytes, tuple[Computer, int]] = {}
 
@@ -113,6 +120,10 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
     def reconsidering(self) -> Self:
         """Return the memory without the player's declines."""
         return replace(self, declined_until_ms={})
+
+    def asking(self, offer: Offer, now_ms: int) -> Self:
+        """Return the memory once the node has accepted `offer`."""
+        return replace(self, asked_ms={**self.asked_ms, offer.inviter: now_ms})
 
     def failing(self, offer: Offer, reason: Wording, now_ms: int) -> Self:
         """Return the memory after an attempt to join the table of `offer` has failed."""
@@ -178,7 +189,7 @@ def find_offers(
     rivals |= {facts.known_name(offer.inviter) for offer in declined if offer.meeting}
     wanted = (offer for offer in offers if offer not in declined)
     return Offers(
-        open=tuple(sorted(wanted, key=_preference, reverse=True)),
+        open=_ranked(wanted, memory),
         declined=tuple(sorted({facts.known_name(offer.inviter) for offer in declined})),
         rivals=tuple(sorted(rivals)),
     )
@@ -237,6 +248,21 @@ def _offer_of_other_game(facts: Facts, other: OtherTable, own: Branch) -> Offer:
             result = other.missed.id
     view = OfferView(_names_at(facts, other), tuple(terms))
     return Offer(inviter=other.inviter, chain_id=other.branch.chain_id, view=view, result=result)
+
+
+def _ranked(offers: Iterable[Offer], memory: OfferMemory) -> tuple[Offer, ...]:
+    """Sort offers by their tables, the best first.
+
+    The inviters of one table take turns, because a cheater can make its own offer look the best,
+    and then ignore the request.
+    """
+    best_first = sorted(offers, key=_preference, reverse=True)
+    tables = [offer.chain_id for offer in best_first]
+
+    def turn(offer: Offer) -> tuple[int, int]:
+        return tables.index(offer.chain_id), memory.asked_ms.get(offer.inviter, -1)
+
+    return tuple(sorted(best_first, key=turn))
 
 
 def _preference(offer: Offer) -> tuple[bool, int, int]:

@@ -77,6 +77,7 @@ def _with_own_table(now: Situation, link: PeerLink, presence: Presence) -> Prese
         dealers=() if table.is_halted or table.me is None else own.dealers,
         is_finished=int(own.is_finished),
         welcomes=int(is_coming and now.chosen is None and not is_member_leaving),
+        has_admitted=int(member_with(table.membership, link.identity) is not None),
     )  # fmt: skip
 
 

@@ -10,7 +10,7 @@ from consensus.protocol.validators import faults_tolerated, quorum
 from node.group.next_table.branches import Branch
 from node.group.next_table.facts import Facts, HostFacts, JoinerFacts, TableFacts
 from node.group.next_table.lobby import Click, Lobby, Screen, hosted_lobby, joined_lobby
-from node.group.next_table.lobby_screen import describe_lobby, show_lobby
+from node.group.next_table.lobby_screen import describe_lobby, is_overdue, show_lobby
 from node.group.next_table.move import Move, remaining_validators
 from node.group.next_table.offers import Offer, OfferMemory, Offers, find_offers
 from node.group.next_table.signatures import Signatures
@@ -159,10 +159,16 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def have_all_agreed_to_continue(self) -> bool:
-        """True if all founders of a table that continues this game have clicked."""
+        """True if all founders of a table that continues this game have clicked.
+
+        A latecomer takes part only once that table is overdue. The others may then be counting it
+        as a founder, and waiting for its checkpoint, because they do not hear one of its founders.
+        """
         click = self.click
-        is_agreed = click is not None and click.terms.continues and click.since_ms is not None
-        return bool(is_agreed) and self.lobby.is_founder and not self.is_searching_for_members
+        if click is None or not click.terms.continues or click.since_ms is None:
+            return False
+        takes_part = self.lobby.is_founder or is_overdue(self.lobby)
+        return takes_part and not self.is_searching_for_members
 
     def withdrawal_reason(self, click: Click) -> Reason | None:
         """Return why the player's click no longer stands, or None if it does (PROTOCOL 15.4)."""
@@ -224,6 +230,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         gone_ahead = {key: computer for key, (computer, _) in self.memory.gone_ahead.items()}
         others = gone_ahead | {key: presence.sender for key, presence in table.present.items()}
         validators = {*map(table.membership.identity_of, table.membership.validator_slots)}
+        willing = {member.identity for member in table.membership.members if member.wants_vote}
         leading = lobby.leading_terms()
         screen = Screen(
             terms=None if leading is None else leading[0],
@@ -238,7 +245,9 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         if terms.continues:
             members = (member for member in table.membership.members if not member.removed)
             lobby = replace(lobby, members=tuple(map(Entry.of, members)))
-        return replace(lobby, present=screen, validators=validators, gone_ahead=gone_ahead)
+        return replace(
+            lobby, present=screen, validators=validators, willing=willing, gone_ahead=gone_ahead
+        )
 
     def _with_click(self, lobby: Lobby, click: Click) -> Lobby:
         """Add what the node needs to draft, check and sign the table that follows its own."""
@@ -348,6 +357,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         if chosen.chain_id > own and any(  # The two would swap tables, so the lower id stays.
             (peer.chain_id, peer.joins) == (chosen.chain_id, own) and facts.known_name(identity)
             for identity, peer in facts.heard.items()
+            if chosen.is_rival or identity == chosen.inviter
         ):
             return Reason.SWAP
         is_away = chosen.inviter not in facts.heard and facts.known_name(chosen.inviter)
@@ -357,13 +367,22 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def is_welcome(self) -> bool:
-        """False while a computer of the chosen table could be moving to this one."""
-        chosen = self.chosen
-        if chosen is None or chosen.meeting is None or chosen.meeting.is_return:
+        """True if the node may move to the chosen table once its inviter reports an admission.
+
+        Besides the inviter, f computers there must confirm it. A cheater could otherwise strand the
+        node at a table where it is no member. No computer of a rival may be moving to this table.
+        """
+        if not isinstance(state := self.state, Joining):
             return True
-        return all(
-            presence.welcomes
+        there = {
+            identity: presence
             for identity, presence in self.facts.heard.items()
-            if presence.chain_id == chosen.chain_id and presence.dealers
+            if presence.chain_id == state.offer.chain_id and presence.dealers
             if self.facts.known_name(identity)
-        )
+        }
+        if state.offer.is_rival and not all(presence.welcomes for presence in there.values()):
+            return False
+        founders = () if state.click is None else state.click.screen.computers
+        others = (presence for key, presence in there.items() if key != state.offer.inviter)
+        cheaters = faults_tolerated(max(1, len(there), len(founders)))
+        return sum(presence.has_admitted for presence in others) >= cheaters
