@@ -82,7 +82,9 @@ class DecisionWatch:
             self._agreements.append(_NO_AGREEMENT)
         if press.follows or press.button in {"resume", "new-table"}:
             decisions.allow(Decision(Fact.PLAYING))
-        if press.button in {"new-table", "leave-lobby"} or press.founds is not None:
+        lets_phones_start = any(each.fact is Fact.IS_TABLE for each in press.decides)
+        may_start = press.founds is not None or lets_phones_start
+        if press.button in {"new-table", "leave-lobby"} or may_start:
             decisions.record(Decision(Fact.HOSTING, holds=None))
         if press.counts:
             self._accepted_games.add(self._party.tables.by_chain[bytes.fromhex(press.counts)].game)
