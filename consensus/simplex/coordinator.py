@@ -928,7 +928,10 @@ class ConsensusCoordinator:
             if not self._dissemination.peers[leader].is_linked:
                 return self._timers_start_ms + deltas * self.timing.delta_ms
         base_ms = deltas * self.timing.delta_ms + self.timing.proposal_transfer_ms(leader)
-        return self._timers_start_ms + backed_off(base_ms, self._backoff.steps())
+        timeout_ms = self._timers_start_ms + backed_off(base_ms, self._backoff.steps())
+        # The backoff is pointless if the proposal would still be too early at its end.
+        is_hopeless = self._early_ms is not None and self._early_ms > timeout_ms
+        return self._timers_start_ms + base_ms if is_hopeless else timeout_ms
 
     def _next_deadline(self) -> int | None:
         if self.is_over:

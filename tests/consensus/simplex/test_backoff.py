@@ -60,6 +60,18 @@ def test_leader_without_a_link_is_awaited_without_backoff() -> None:
     assert proposal_timeout_ms(harness) == FIRST_TIMEOUT_MS
 
 
+@pytest.mark.parametrize(("ahead_ms", "votes"), [(40_000, []), (90_000, [(NULLIFY, 21)])])
+def test_backoff_does_not_apply_to_a_proposal_that_stays_early_beyond_the_timeout(
+    ahead_ms: int, votes: list[tuple[int, int]]
+) -> None:
+    harness = CoordinatorHarness()
+    nullify_views(harness, range(1, 21))
+    harness.receive_proposal(harness.make_block(21, time_ms=harness.now.wall_ms + ahead_ms))
+    harness.advance()
+    harness.advance(5 * DELTA_MS)
+    assert harness.sent_votes() == votes
+
+
 @pytest.mark.parametrize(("lost_links", "timeout_ms"), [(1, 60_000), (2, FIRST_TIMEOUT_MS)])
 def test_new_link_ends_the_backoff_only_if_it_restores_a_quorum(
     lost_links: int, timeout_ms: int
