@@ -200,6 +200,7 @@ AREAS = {
         (
             "tests/node/group/test_admission.py",
             "tests/node/group/test_seats.py",
+            "tests/node/group/test_next_table.py",
             "tests/node/group/test_seats_at_nodes.py",
             "tests/node/group/test_roster.py",
             "tests/node/group/test_peers.py",
@@ -261,6 +262,7 @@ AREAS = {
         (
             "tests/node/group/test_lobby.py",
             "tests/node/group/test_lobby_of_a_move.py",
+            "tests/node/group/test_next_table.py",
             "tests/node/replica/test_genesis.py",
             "tests/node/group/test_signatures.py",
             "tests/node/group/test_latecomers.py",
@@ -481,6 +483,9 @@ REASONS: Mapping[str, str] = {
     ),
     "node/group/roster.py Roster.approve: not new.guest": (
         "an optimization: a phone replaces only the entry of its own key, which is dropped anyway"
+    ),
+    "node/group/next_table/situation.py Situation.have_all_agreed_to_continue: click is None": (
+        "the machine asks only in states that have a click"
     ),
     "node/group/next_table/terms.py params_for: bank < 0": (
         "parameters with a negative bank cannot be decoded, so their descriptor is invalid"
