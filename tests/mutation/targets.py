@@ -472,6 +472,35 @@ REASONS: Mapping[str, str] = {
     "node/group/admission/policy.py Admission.receive: self._declined": (
         "an optimization: an empty set has nothing to discard"
     ),
+    "node/group/next_table/lobby.py Lobby.has_other_terms: bool(self.fixed_host)": (
+        "only the lobby of a new table is asked, and it has a fixed host"
+    ),
+    (
+        "node/group/next_table/lobby.py Lobby.acceptable_params: "
+        "(params := self._agreed_params(draft)) is None"
+    ): ("an optimization: the result is `params` or None in any case"),
+    "node/group/roles/joiner.py Joiner.read_facts: host.hosted": (
+        "an optimization: latecomers are read only together with the host's lobby"
+    ),
+    "node/group/admission/policy.py Admission._conflict: applicant.guest": (
+        "the lobby of a closed table has already refused a phone"
+    ),
+    (
+        "node/group/join_requests.py JoinRequestHandler._may_be_sought: "
+        "(runtime := self._group.runtime) is None"
+    ): ("a lobby always admits players, so only a table is asked"),
+    "node/group/join_requests.py JoinRequestHandler._introduce: runtime is None": (
+        "a lobby's only member is its host, and the handshake refuses a node's own key"
+    ),
+    "node/group/presence_sender.py PresenceSender.send: not (peers := list(group.peers))": (
+        "an optimization: without peers, nothing is sent"
+    ),
+    "node/group/presence_sender.py PresenceSender.send: now.facts.is_at_table": (
+        "what the facts add is read only on links between members, and a lobby has none"
+    ),
+    "node/group/driver.py Driver._is_awaited: not isinstance(state, Moved)": (
+        "it is called only after the move, which is the last state"
+    ),
     "node/results/branches.py Game.takes_more_than_bets: me": (
         "without an identity, no result has such a player"
     ),

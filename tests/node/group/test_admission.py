@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from node.game.params import OPENING_STACK_MAX, GameParams, JoinRule
 from node.game.receipts import Receipt, ReceiptCode, describe
+from node.group.admission.credentials import Codes, SeatPass, pass_digest
 from node.group.admission.policy import (
     ARRIVALS_MAX,
     DECLINES_PER_SOURCE,
@@ -15,6 +16,7 @@ from node.group.admission.policy import (
     Approves,
     verified_applicant,
 )
+from node.group.admission.refusals import LOBBY_FULL_CODE
 from node.group.admission.request_queue import PendingRequest, Pool, Standing
 from node.group.presence import FORWARDED_MAX, Answer, SignedRequest
 from node.group.roster import Entry, Roster
@@ -104,6 +106,18 @@ def test_lobby_of_a_closed_table_takes_computers_up_to_its_seats_and_no_phones(
     assert ann.ask("Dee") == "the table is full: it has 3 seats"
     assert ann.ask("Cy") == ""
     assert "closed" in ann.ask("Gina", 1)
+
+
+def test_computer_waits_for_the_start_if_the_lobby_of_an_open_table_is_full(ann: Approver) -> None:
+    ann.changes = {"seats": 2}
+    assert ann.receive(signed("Bob")) == Answer(0, 1)
+    assert ann.receive(signed("Cy")) == Answer(0, 1, code=LOBBY_FULL_CODE)
+
+
+def test_computer_waits_for_the_next_game_at_a_closed_table_that_has_ended(ann: Approver) -> None:
+    ann.changes = {"params": replace(PARAMS, join_rule=JoinRule.CLOSED)}
+    ann.table.membership.has_ended = True
+    assert ann.ask("Cy") == ""
 
 
 def test_uninvited_computers_do_not_take_each_others_seats_in_a_lobby(ann: Approver) -> None:
@@ -678,3 +692,51 @@ def test_validator_cannot_offer_a_guests_seat_under_another_name(
     table.seat_phone("Gina")
     table.execute(1, Admit(signed(device, 1), 0, (2,)))
     assert table.approvers[0].listed == listed
+
+
+# Passes.
+
+
+def pass_of(device: str, signer: str = "") -> SeatPass:
+    signature = keys_of(signer or device).sign_link(pass_digest("server"))
+    return SeatPass(entry(device).identity, signature, "server")
+
+
+def admits(approver: Approver, seat_pass: SeatPass | None) -> bool:
+    """Return True if a request without a code is served at the public address."""
+    codes = Codes(b"invite", b"phone")
+    return approver.admission.admits_outsider(
+        approver.facts, approver.roster, codes, b"", seat_pass
+    )
+
+
+def test_only_the_genuine_pass_of_a_seated_phone_proves_a_seat(ann: Approver) -> None:
+    for phone in ("Gina", "Hal"):
+        ann.table.seat_phone(phone)
+    membership = ann.table.membership
+    membership.approve_motion(0, Remove(2), 0)
+    assert ann.admission.proves_seat(membership, pass_of("Gina"))
+    assert admits(ann, pass_of("Gina"))
+    for seat_pass in (pass_of("Gina", signer="Mal"), *map(pass_of, ("Mal", "Ann", "Hal"))):
+        assert not ann.admission.proves_seat(membership, seat_pass)
+        assert not admits(ann, seat_pass)
+    assert not admits(ann, None)
+
+
+def test_key_with_the_id_of_a_seated_phone_proves_no_seat(
+    ann: Approver, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    ann.table.seat_phone("Gina")
+    same_id = key_id(entry("Gina").identity)
+    monkeypatch.setattr("node.group.admission.policy.key_id", lambda _: same_id)
+    assert not ann.admission.proves_seat(ann.table.membership, pass_of("Mal"))
+
+
+@pytest.mark.parametrize("has_seat", [False, True])
+def test_phone_needs_no_code_until_the_player_removes_it(ann: Approver, *, has_seat: bool) -> None:
+    ann.admission.set_history([entry("Gina").identity])
+    if has_seat:
+        ann.table.seat_phone("Gina")
+    assert admits(ann, pass_of("Gina"))
+    ann.roster = ann.roster.remove([entry("Gina", 1)])
+    assert not admits(ann, pass_of("Gina"))

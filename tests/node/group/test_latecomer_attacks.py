@@ -117,6 +117,24 @@ def test_member_who_pretends_to_have_moved_leaves_the_screens_once_it_is_voted_o
     assert "Mal" not in ann.agreement.computers
 
 
+@pytest.mark.parametrize(
+    ("founders", "is_kept"),
+    [((0, 2, 3, 4), True), ((0, 2, 3), False), ((0, 1, 2, 3), False)],
+    ids=["full", "has room", "with this player"],
+)
+def test_member_who_has_moved_stays_on_the_screen_only_if_its_table_had_no_room(
+    nodes: list[GroupNode], founders: tuple[int, ...], *, is_kept: bool
+) -> None:
+    mal, ann, *_ = nodes
+    members = [nodes[index].own.member for index in founders]
+    table = SignedTable(1, build_descriptor("friday", GROUP, members, FRESH_TERMS.params), (), ())
+    mal.cluster.send(mal, ann, replace(mal.presence_for(ann), table=(table,)))
+    settle(ann)
+    mal.cluster.partition([mal])
+    settle(ann)
+    assert ("Mal" in ann.agreement.computers) == is_kept
+
+
 def keep_lying(liar: GroupNode, victims: Sequence[GroupNode], **fields: Any) -> None:
     """Run all nodes, while `victims` get the presences of `liar` with other `fields`."""
     for _ in range(3):

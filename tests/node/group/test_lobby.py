@@ -29,11 +29,13 @@ from node.group.presence import (
     parse_presence,
     presence_frame,
 )
+from node.group.roles.lobby_host import NewTable
 from node.group.roster import Entry, Roster
 from node.replica.genesis import MEMBERS_MAX, Descriptor, build_descriptor, lobby_id_of
 from node.replica.membership import Membership, new_member
 from node.replica.names import name_key
 from node.results.summary import PlayerResult
+from node.storage.stored_lobby import StoredLobby
 from node.storage.table_file import Table, params_of, sign_accept
 from tests.english import english
 from tests.stress.group_cluster import (
@@ -149,6 +151,16 @@ def test_host_is_not_named_before_it_has_had_time_to_draft() -> None:
     early = bob.agreement.waiting_for
     settle(bob)
     assert (early, bob.agreement.waiting_for) == ((), ("Ann",))
+
+
+def test_hosts_time_to_draft_starts_with_the_last_click() -> None:
+    ann, bob, cy = seated("Ann", "Bob", "Cy")
+    press(ann, bob)
+    ann.cluster.now_ms += GRACE_MS
+    cy.press(FRESH_TERMS)
+    for node in (cy, bob):
+        ann.cluster.step(node)
+    assert bob.agreement.waiting_for == ()
 
 
 def test_node_that_may_not_sign_neither_signs_nor_blames_the_host() -> None:
@@ -709,6 +721,30 @@ def test_link_is_no_computer_in_the_lobby_without_such_a_request(name: str, gues
     mal, host = hosted("Mal", "Hal")
     lie(mal, [host], requests=(signed_request(mal.keys, name, lobby_id_of(GROUP), guest),))
     assert host.agreement.computers == ("Hal",)
+
+
+def test_computer_that_changes_its_name_after_start_is_listed_as_it_was_shown() -> None:
+    mal, host = hosted("Mal", "Hal")
+    press(host)
+    renamed = Computer(replace(mal.own.member, nickname="Max"))
+    request = signed_request(mal.keys, "Max", lobby_id_of(GROUP), 0)
+    lie(mal, [host], sender=renamed, requests=(request,))
+    (draft,) = consent_of(host).draft
+    assert {member.nickname for member in draft.members} == {"Hal", "Mal"}
+
+
+@pytest.mark.parametrize(
+    ("name", "is_first", "reopens"),
+    [("FRIDAY", True, True), ("Saturday", True, False), ("Friday", False, False)],
+)
+def test_new_group_reopens_only_a_first_lobby_of_the_same_name(
+    name: str, *, is_first: bool, reopens: bool
+) -> None:
+    stored = StoredLobby(
+        group=GROUP, is_first=is_first, in_app=False, last_table="", name="Friday", params=b"",
+        previous=b"", keeps_stacks=False,
+    )  # fmt: skip
+    assert NewTable(name=name, params=b"").reopens(stored) == reopens
 
 
 def test_host_is_told_who_has_copied_a_key() -> None:

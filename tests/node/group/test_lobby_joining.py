@@ -141,14 +141,18 @@ async def test_newcomer_stores_nothing_with_an_invalid_member_list(
         assert reason in await host.error()
 
 
+EARLY_ROLL = encode_params(replace(PARAMS, betting_min_ms=20_000, betting_max_ms=10_000))
+
+
 @pytest.mark.parametrize(
     ("table", "reason"),
     [
         (replace(TABLE.record, accepts=()), "sent an invalid table"),
         (build_signed_table([MAL], TERMS.params).record, "a table of another group"),
         (build_signed_table([MAL], b"junk", nonce=GROUP).record, "cannot play with these rules"),
+        (build_signed_table([MAL], EARLY_ROLL, nonce=GROUP).record, "betting_max_ms is"),
     ],
-    ids=["unsigned", "another group", "invalid rules"],
+    ids=["unsigned", "another group", "invalid rules", "invalid timers"],
 )
 async def test_newcomer_stores_no_invalid_table(
     tmp_path: Path, table: SignedTable, reason: str

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from node.group.next_table.outgoing import own_consent
 from node.group.next_table.signatures import VoidSignature
 from node.group.next_table.states import Signed, Stopped, Syncing
-from node.group.roster import Roster
+from node.group.roster import Entry, Roster
 from node.replica.genesis import Descriptor, chain_id_of
 from tests.stress.group_cluster import GroupNode, seated, settle
 
@@ -99,10 +99,13 @@ def test_computer_that_returns_after_the_draft_is_not_waited_for(founders: list[
     assert host.table != absent.table
 
 
+@pytest.mark.parametrize("is_approved", [False, True])
 def test_computer_that_returns_before_the_draft_takes_another_click(
-    founders: list[GroupNode],
+    founders: list[GroupNode], *, is_approved: bool
 ) -> None:
     host, friend, absent = founders
+    if is_approved:
+        friend.approve([Entry.of(absent.own.member)])
     host.cluster.partition([])
     absent.press_continue()
     settle(absent, host, friend)

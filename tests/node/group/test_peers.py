@@ -199,11 +199,15 @@ INVALID_FRAMES = {
 }
 
 
-async def test_host_that_forwards_requests_has_not_asked_for_a_member_list() -> None:
+@pytest.mark.parametrize("forwards", [False, True], ids=["no request", "host that forwards"])
+async def test_node_without_a_request_of_its_own_has_not_asked_for_a_member_list(
+    *, forwards: bool
+) -> None:
     lobby = LobbyDescription(Terms("Friday", b""), 2, (BOB,), (0,), ("Bob",))
+    hosting = Presence(BOB, hosted=(lobby,), requests=(SignedRequest(b""),))
     async with open_links() as links:
         ann, peer = await links.connect()
-        peer.outgoing.set(Presence(BOB, hosted=(lobby,), requests=(SignedRequest(b""),)))
+        peer.outgoing.set(hosting if forwards else Presence(BOB))
         await ann.link.send([presence_frame(LARGE)])
         await ann.closed.wait()
         assert peer.presence is None

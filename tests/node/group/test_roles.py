@@ -10,6 +10,7 @@ import pytest
 import trio
 from msgspec.structs import replace
 
+from consensus.crypto.signing import key_id
 from netsim.cluster.genesis import build_signed_table
 from node.control.requests import LetBack, NextGame, RemovePlayer, StartGame
 from node.errors import OperatorError
@@ -17,7 +18,7 @@ from node.game.params import encode_params
 from node.group.driver import Driver
 from node.group.next_table.commands import TakeSeat
 from node.group.next_table.offers import Offer
-from node.group.next_table.states import Joining
+from node.group.next_table.states import Joining, Moved
 from node.group.peers import Peer
 from node.group.presence import Answer, Computer, Presence
 from node.group.presence_sender import FAREWELL_SECONDS
@@ -29,7 +30,7 @@ from node.lifecycle.node import NodeOptions
 from node.network.address_book import AddressEntry, genesis_entries
 from node.network.invite import Invite, parse_invite
 from node.replica.genesis import RULES_VERSION, Join
-from node.replica.membership import Admit, EndGame, Remove
+from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.storage.config import DataDir, load_internet
 from node.storage.internet import InternetOptions, InternetSettings
 from node.storage.keystore import Keys, credentials_of
@@ -42,6 +43,7 @@ from tests.node.group.groups import (
     PLAN,
     Party,
     Player,
+    crash_when_storing,
     end_game,
     open_lobby_or_table,
     party,
@@ -206,6 +208,30 @@ async def test_lobby_that_has_founded_its_table_changes_no_more(tmp_path: Path) 
             host.switch_to_internet()
 
 
+async def test_every_step_fails_once_the_next_table_could_not_be_stored(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with party(tmp_path) as group:
+        ann, _ = await open_lobby_or_table(group)
+        driver = await ann.node.driver()
+        crash_when_storing(ann, monkeypatch, has_stored=False)
+        with pytest.raises(OperatorError, match="the battery is empty"):
+            await driver.agree("")
+        with pytest.raises(OperatorError, match="the battery is empty"):
+            driver.step()
+
+
+async def test_computer_cannot_pass_as_a_phone_by_omitting_its_key_binding(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        ann, invite = await open_lobby_or_table(group)
+        mal = await visit(group.nursery, invite, "Mal")
+        _, told = await tell(
+            await ann.node.driver(), mal, sender=Computer(replace(mal.own.member, binding=b"")),
+            requests=(mal.request(invite, guest=1),), secret=invite.secret,
+        )  # fmt: skip
+        assert "not that of this computer" in told.answer[0].refusal
+
+
 async def test_lobby_needs_a_valid_name_and_does_not_reveal_a_hidden_address(
     tmp_path: Path,
 ) -> None:
@@ -321,6 +347,16 @@ async def test_link_of_a_removed_player_a_copy_or_an_unusable_relay_is_refused(
                 assert reason in await bob.error()
 
 
+async def test_player_who_hides_their_address_follows_no_invite_without_a_relay(
+    tmp_path: Path,
+) -> None:
+    hidden = InternetOptions(relays=(RELAY,), relay_only=True)
+    async with party(tmp_path) as group:
+        bob = await group.player("Bob", options=NodeOptions(internet=hidden))
+        bob.node.join(bob.config, Invite(GROUP, MAL.identity.public_key, b"", ("127.0.0.1:1",)))
+        assert "would reveal your IP address" in await bob.error()
+
+
 def test_table_must_be_stored_and_a_new_directory_may_have_voted_there(tmp_path: Path) -> None:
     with pytest.raises(OperatorError, match="was deleted"):
         make_current(data_dir := DataDir(tmp_path), TABLE)
@@ -359,6 +395,52 @@ async def test_table_knows_its_computers_until_it_removes_them_and_never_its_pho
         runtime.submit_nowait(Remove(2), lambda _: None)
         with pytest.raises(OperatorError):  # The table refuses the second vote.
             await table_of(ann).member.remove("Gina")
+
+
+async def test_approved_computer_is_unknown_at_a_table_that_bars_it(tmp_path: Path) -> None:
+    barred = (key_id(MAL.identity.public_key),)
+    table, keys, _ = make_table(1, params=encode_params(replace(PARAMS, barred=barred)))
+    async with running_node(DataDir(tmp_path), table, keys[0]) as node:
+        approve(driver := await node.driver(), entry(MAL, "Mal"), entry(GINA, "Gina"))
+        names = [driver.group.known_name(each.identity.public_key) for each in (MAL, GINA)]
+        assert names == ["", "Gina"]
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+async def test_locked_table_is_advertised_on_a_new_network_only_if_it_has_other_computers(
+    tmp_path: Path, *, is_alone: bool
+) -> None:
+    async with party(tmp_path) as group:
+        ann, *_ = players = await group.table(*(["Ann"] if is_alone else ["Ann", "Bob"]))
+        for player in players:
+            await player.control.submit([SetLocked(1)])
+        driver, runtime = table_of(ann).driver, table_of(ann).runtime
+        await until(lambda: bool(runtime.replica.final.membership.is_locked))
+        runtime.mesh.woke_at = trio.current_time()
+        assert (driver.requests.advertisement("Friday", "10.0.0.1:1") is None) == is_alone
+
+
+@pytest.mark.parametrize("has_ended", [False, True], ids=["running", "ended"])
+async def test_only_members_hear_of_requests_and_only_until_the_node_has_moved(
+    tmp_path: Path, *, has_ended: bool
+) -> None:
+    async with party(tmp_path) as group:
+        ann, invite = await open_lobby_or_table(group, has_started=True)
+        await admit(ann, CY, "Cy")
+        if has_ended:
+            await ann.control.submit([EndGame()])
+        approve(driver := table_of(ann).driver, entry(GINA, "Gina"))
+        assert not await (bob := await visit(group.nursery, invite, "Bob")).ask(invite)
+        _, told = await tell(driver, await visit(group.nursery, invite, "Gina", GINA))
+        assert told.requests == ()
+        cy = await link_as_member(group.nursery, ann, CY, "Cy")
+        peer, told = await tell(driver, cy)
+        assert [request.envelope for request in told.requests] == [bob.request(invite).envelope]
+        driver.group.admission.decide(driver.group.admission.waiting[0], approves=False)
+        for state, declined in ((driver.machine.state, 1), (Moved(TABLE), 0)):
+            driver._sender.send(replace(driver.situation, state=state), {}, set())
+            assert peer.outgoing.value is not None
+            assert len(peer.outgoing.value.declined) == declined
 
 
 async def test_member_is_present_only_on_the_tables_link_under_its_name_and_unless_removed(
@@ -503,7 +585,10 @@ async def test_seat_is_taken_only_once_from_the_computer_asked_and_at_the_offere
         driver.step(replace(seat, inviter=GINA.identity.public_key))
         driver.step(replace(seat, table=old))
         assert isinstance(driver.machine.state, Joining)
+        with pytest.raises(OperatorError, match="that offer has changed"):
+            table_of(ann).member._other_tables.check(driver.machine.state.offer, old, None)
         driver.step(seat)
+        assert not driver._is_awaited()  # Only a founder waits for the other founders.
         driver.step(replace(seat, members=()))  # Storing this list would raise an error.
         assert ann.data_dir.current() == ann.data_dir.table_dir(table.chain_id)
 

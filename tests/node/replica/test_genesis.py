@@ -5,7 +5,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from consensus.crypto.signing import Domain, key_id, sign_envelope, verify
+from consensus.crypto.signing import Domain, key_id, parse_envelope, sign_envelope, verify
 from consensus.encoding import DecodeError, decode_as, encode
 from netsim.cluster.genesis import build_signed_table, member_keys
 from node.errors import OperatorError
@@ -128,6 +128,21 @@ def test_acceptance_with_another_payload_is_rejected() -> None:
         ),
     )
     assert not is_accepted_by(MEMBERS[0], table.descriptor, envelope)
+
+
+def test_acceptance_with_the_right_payload_needs_the_members_own_signature() -> None:
+    table = signed_table()
+    payload = parse_envelope(sign_accept(KEYS[0], table.descriptor)).payload
+    for signer in KEYS[:2]:
+        envelope = sign_envelope(signer.identity, Domain.ACCEPT, table.chain_id, payload)
+        assert is_accepted_by(MEMBERS[0], table.descriptor, envelope) == (signer is KEYS[0])
+
+
+def test_start_file_must_have_the_hash_in_the_descriptor(tmp_path: Path) -> None:
+    descriptor = msgspec.structs.replace(signed_table().descriptor, start=bytes(32))
+    save_table(path := tmp_path / "table.cbor", Table(descriptor, (), (), b"another start"))
+    with pytest.raises(OperatorError, match="belongs to another table"):
+        load_table(path)
 
 
 def test_invalid_table_is_rejected_in_a_file_with_a_valid_checksum(tmp_path: Path) -> None:
