@@ -90,6 +90,7 @@ AREAS = {
             "tests/node/results/test_branches.py",
             "tests/node/results/test_evidence.py",
             "tests/simulated/test_state_sync.py",
+            "tests/simulated/test_false_states.py",
         ),
     ),
     "game": Area(
@@ -458,6 +459,9 @@ REASONS: Mapping[str, str] = {
     ),
     "node/web/site/gateway.py Gateway._proven_key: signature": (
         "an optimization: an empty signature also fails verification"
+    ),
+    "node/replica/state_sync.py StateSync.state: state.root != target.header.state_root": (
+        "the next operand finds any change of the leaves, which the header's root has proved"
     ),
     "node/replica/execution.py Execution.has_work: bool(items)": (
         "an optimization: the next operand is also false for no items"

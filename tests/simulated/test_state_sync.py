@@ -43,6 +43,7 @@ from node.game.receipts import DONE
 from node.replica import replica as replica_module, state_sync
 from node.replica.effects import PeerId
 from node.replica.epoch_change import EpochChange
+from node.replica.loss_limit import LossLimit
 from node.replica.membership import EndGame, RenewEpoch, SetVote
 from node.replica.state import decode_snapshot
 from node.replica.state_sync import ACCOUNTS, FIRST_TURN_MS, StateServer, StateSync, StateTransfer
@@ -317,6 +318,23 @@ def test_only_one_state_sync_runs_and_block_sync_continues_until_its_target_is_v
     transfer.begin(source.new_sync()._trusted)
     assert not transfer.should_start(LAG_BLOCKS, 0)
     assert not transfer.is_syncing
+
+
+def test_no_state_sync_starts_after_a_state_beyond_the_loss_limit(source: SyncSource) -> None:
+    table = source.table
+    start = CrapsCluster(4, seed=8, newcomers=0).replicas[0].final
+    limit = LossLimit.after(table.replicas[0].final, table.identity_of(0))
+    assert limit is not None
+    unreachable = msgspec.structs.replace(limit, seq=limit.seq + 1)
+    transfer = StateTransfer(table.context, Recovered(), (7,))
+    transfer.begin(source.new_sync()._trusted)
+    sync = transfer.sync
+    assert sync is not None
+    download(source, sync, {7: 0}, FIRST_TURN_MS)
+    effects = transfer.advance(start, table.network.clock(0), lambda: unreachable)
+    assert [type(effect) for effect in effects] == [Persist]
+    assert (transfer.sync, transfer.is_over) == (None, False)
+    assert not transfer.should_start(LAG_BLOCKS, 0)
 
 
 def test_restarted_node_offers_same_state_sync_target_and_none_for_a_future_epoch(

@@ -52,3 +52,17 @@ def test_malformed_messages_of_every_type_cause_only_peer_faults() -> None:
     harness.advance()
     assert harness.sent_votes() == []
     assert [peer for peer, _ in harness.peer_faults()] == [sender] * 6
+
+
+def test_proposal_with_an_invalid_header_is_nullified_without_waiting_for_its_parent() -> None:
+    harness = CoordinatorHarness()
+    missing = harness.make_block(1)
+    harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, missing.hash))
+    harness.receive_proposal(
+        harness.make_block(2, missing, (b"y",)).with_header(proposer=missing.header.proposer)
+    )
+    harness.advance()
+    assert harness.sent_votes() == [(NULLIFY, 2)]
+    assert harness.peer_faults() == [
+        (harness.validators.leader(2), "invalid proposal: proposer is not the leader")
+    ]

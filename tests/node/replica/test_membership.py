@@ -82,6 +82,17 @@ def test_validators_are_sorted_by_key_and_members_keep_their_member_numbers() ->
         assert membership.slot_of(key_id(membership.members[slot].identity)) == slot
 
 
+def test_last_member_numbers_are_kept_for_computers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.replica.membership.GUEST_SLOTS_MAX", 2)
+    monkeypatch.setattr("node.replica.membership.PLAYERS_MAX", 3)
+    computer = make_member("new", wants_vote=0)
+    phone = replace(computer, guest=1)
+    assert make_membership(1).validate_applicant(phone) is None
+    assert make_membership(2).validate_applicant(phone) == Receipt(ReceiptCode.TABLE_FULL, (2,))
+    assert make_membership(2).validate_applicant(computer) is None
+    assert make_membership(3).validate_applicant(computer) == Receipt(ReceiptCode.TABLE_FULL, (3,))
+
+
 def test_refused_membership_operation_does_not_change_the_state_root() -> None:
     membership = make_membership(1)
     root = membership.root()

@@ -4,7 +4,13 @@ import unicodedata
 
 import pytest
 
-from node.replica.names import NORMALIZED_CHARS_MAX, name_key, normalize_name, validate_name
+from node.replica.names import (
+    NORMALIZED_CHARS_MAX,
+    name_key,
+    normalize_name,
+    validate_name,
+    validate_person_name,
+)
 from tests.programs import UNICODE_DATA
 
 FAMILY = "\U0001f468\u200d\U0001f469\u200d\U0001f467\u200d\U0001f466"
@@ -48,6 +54,13 @@ def test_names_with_accents_emoji_and_non_latin_scripts_are_valid(name: str) -> 
 )
 def test_name_with_an_invisible_or_control_character_is_rejected(name: str) -> None:
     assert "unprintable character" in (validate_name("nickname", name) or "")
+
+
+@pytest.mark.parametrize("name", ["Ann (table)", "Ann(TABLE)", "Ann (tabIe)"])
+def test_name_of_a_person_cannot_end_like_that_of_a_table(name: str) -> None:
+    assert validate_name("nickname", name) is None
+    assert "marks a table's screen" in (validate_person_name("nickname", name) or "")
+    assert validate_person_name("nickname", f"{name} 2") is None
 
 
 def test_names_that_differ_only_in_case_or_unicode_form_have_the_same_key() -> None:

@@ -164,6 +164,19 @@ async def test_forged_and_foreign_results_are_not_stored(tmp_path: Path, game: G
     assert node.store.verified(chain_id) == result
 
 
+async def test_result_that_conflicts_with_the_stored_one_is_dropped(tmp_path: Path) -> None:
+    table = ResultTable(2)
+    state = table.proved(0).state
+    later = replace(state, position=replace(state.position, time_ms=state.position.time_ms + 1))
+    first, second = table.forge(state, 50), table.forge(later, 50)
+    store = ResultStore(tmp_path, OBSERVER)
+    exchange = ResultExchange(store, first.summary.group, OBSERVER, lambda _: NOTHING_RECOVERED)
+    for result in first, second:
+        await exchange.accept(PEER, table.chain_id, encode(result))
+        assert store.verified(table.chain_id) == first
+    assert "conflicts with block" in str(exchange._check(table.chain_id, encode(second), first))
+
+
 async def test_summary_of_another_rules_version_replaces_nothing_and_needs_confirmation(
     tmp_path: Path, game: Game, mock_clock: MockClock
 ) -> None:

@@ -145,6 +145,24 @@ def test_unverified_summary_is_dropped_once_a_later_one_is_confirmed() -> None:
     assert merge([early, late]) == [late]
 
 
+@pytest.mark.parametrize(
+    ("stored", "source", "is_replaced"),
+    [
+        (UNVERIFIED, VERIFIED, True),
+        (VERIFIED, VERIFIED, False),
+        (VERIFIED, OWN, True),
+        (OWN, VERIFIED, False),
+    ],
+)
+def test_peer_replaces_only_unverified_links_but_the_node_itself_replaces_any(
+    stored: Source, source: Source, *, is_replaced: bool
+) -> None:
+    old = HeldResult(summary_id(FIRST.summary), FIRST, stored, Decision.NONE, BOB)
+    linked = replace(FIRST, evidence=b"more reveals", follows=((key_of("earlier"), 1),))
+    [kept] = merge([old, replace(old, result=linked, source=source)])
+    assert kept.result == (linked if is_replaced else replace(linked, follows=FIRST.follows))
+
+
 def test_only_an_own_settled_result_of_the_same_block_needs_no_rewrite(store: ResultStore) -> None:
     store.add(result_of("received", {"bob": 1}), VERIFIED, BOB)
     store.add(result_of("pending", {"me": -20}, on_hold=50), OWN)
