@@ -65,8 +65,8 @@ def open_page(width: int, height: int, scale: float = 1) -> Iterator[Page]:
 class Film:
     """Records pages side by side. It steps their clocks, so no frame is dropped."""
 
-    def __init__(self, *pages: Page) -> None:
-        self._pages = pages
+    def __init__(self, app: App, *pages: Page) -> None:
+        self._app, self._pages = app, pages
         self.frames: list[tuple[Image.Image, int]] = []
         """Each picture with its duration in milliseconds."""
 
@@ -88,6 +88,14 @@ class Film:
         """Record until no animation runs, and show the last frame for `hold_ms`."""
         # Until the pages have the table's state, and a heartbeat has restarted their timeouts.
         self._pages[0].wait_for_timeout(3200)
+        # The screenshots are slow, and the app would meanwhile make the next roll by itself.
+        self._app.process.send_signal(signal.Signals["SIGSTOP"])
+        try:
+            self._record_frames(hold_ms)
+        finally:
+            self._app.process.send_signal(signal.Signals["SIGCONT"])
+
+    def _record_frames(self, hold_ms: int) -> None:
         running = 1
         while running:
             left, right = (Image.open(io.BytesIO(page.screenshot())) for page in self._pages)
@@ -132,7 +140,7 @@ def film_match(app: App, screen: Page, phones: Mapping[str, Page]) -> Film | Non
 
     Return None if Ben's hand, which is the second, has no such roll.
     """
-    film, view = Film(screen, phones["Anna"]), app.call("table")["view"]
+    film, view = Film(app, screen, phones["Anna"]), app.call("table")["view"]
     while not (view["ended"] or view["match"]["is_over"]):
         if view["match"]["is_quick"]:  # The clock makes these rolls.
             view = app.wait_for_view(lambda after: after["rolls"] > view["rolls"])  # noqa: B023
@@ -143,6 +151,8 @@ def film_match(app: App, screen: Page, phones: Mapping[str, Page]) -> Film | Non
         if not view["board"][0]:
             for name, phone in phones.items():
                 if not any(one["name"] == name and one["bets"] for one in view["players"]):
+                    # Until its dice have landed, a page shows the old bet and takes no new one.
+                    expect(phone.locator("[id^=bet-] .my-chip")).to_have_count(0)
                     for _ in range(1 + (name == "Carla")):
                         tap(phone, SIDES[name])
         if film.frames or view["board"][0] or shooter != "Ben":
