@@ -152,7 +152,7 @@ class StalledTable:
         for node in nodes:
             await node.start()
         async with _deadline("the table of three did not roll"):
-            await _play(nodes)
+            await _play(nodes, rolls=1)
         for node in nodes:
             node.server.send_signal(signal.SIGTERM)
             await node.server.wait()
@@ -190,7 +190,7 @@ class StalledTable:
             ):
                 await self._continue((faulty, other) if sweep.is_first else (other, faulty))
             async with _deadline("the new table did not roll"):
-                await _play(self._nodes)
+                await _play(self._nodes, rolls=2)  # The old table's roll counts too.
             self._is_stopping = True
             for node in self._nodes:
                 node.server.send_signal(signal.SIGTERM)
@@ -334,8 +334,8 @@ async def _poll(
         await trio.sleep(POLL_SECONDS)
 
 
-async def _play(nodes: Sequence[_Node]) -> None:
-    """Play until one roll is settled, and all nodes agree that every player has a bet."""
+async def _play(nodes: Sequence[_Node], *, rolls: int) -> None:
+    """Play until the game has had `rolls` rolls, and all nodes agree that each player has a bet."""
 
     async def step(views: Sequence[TableView]) -> bool:
         have_bet = all(view.own.bets and view.height == views[0].height for view in views)
@@ -345,9 +345,9 @@ async def _play(nodes: Sequence[_Node]) -> None:
             elif not view.own.bets:
                 bets = tuple(PlaceBet(0, kind, 0, 10 * number) for kind in _BETS)
                 await node.request(Submit(operations=bets))
-            elif have_bet and view.betting and not view.rolls and view.shooter == view.me:
+            elif have_bet and view.betting and view.rolls < rolls and view.shooter == view.me:
                 await node.request(Submit(operations=(Roll(0),)))
-        return have_bet and all(view.rolls for view in views)
+        return have_bet and all(view.rolls >= rolls for view in views)
 
     await _poll(nodes, step)
 
