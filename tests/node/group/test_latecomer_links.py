@@ -51,7 +51,9 @@ def assert_all_move(nodes: list[GroupNode], clicking: list[GroupNode], *, contin
     assert len({node.chain_id for node in nodes}) == 1
 
 
-def test_only_latecomers_are_told_that_they_join_after_the_start(nodes: list[GroupNode]) -> None:
+def test_only_a_latecomers_screen_says_that_it_joins_after_the_start(
+    nodes: list[GroupNode],
+) -> None:
     assert [node.name for node in nodes if JOINS_BY_ITSELF in node.agreement.notes] == ["Ed", "Flo"]
 
 

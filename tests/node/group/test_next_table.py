@@ -244,12 +244,12 @@ def test_table_with_a_block_is_not_void_whatever_a_founder_says() -> None:
 
 
 @pytest.mark.parametrize(
-    ("is_known", "chain_id", "is_told"),
+    ("is_known", "chain_id", "describes_lobby"),
     [(True, OTHER_CHAIN, True), (True, NO_CHAIN, False), (False, OTHER_CHAIN, False)],
     ids=["friend at a table", "friend without a table", "stranger at a table"],
 )
 def test_host_describes_its_lobby_to_an_outsider_only_if_that_is_a_friend_at_a_table(
-    is_known: bool, chain_id: bytes, is_told: bool
+    is_known: bool, chain_id: bytes, describes_lobby: bool
 ) -> None:
     outsider, host = hosted("Ann", "Bob")
     outsider.enter(None)
@@ -257,7 +257,7 @@ def test_host_describes_its_lobby_to_an_outsider_only_if_that_is_a_friend_at_a_t
     host.approve([Entry.of(outsider.own.member)] if is_known else [])
     host.enter(None, host.identity)
     link = PeerLink(identity=outsider.identity, is_member=False, chain_id=chain_id)
-    assert bool(presence_for(host.situation, link).hosted) == is_told
+    assert bool(presence_for(host.situation, link).hosted) == describes_lobby
 
 
 @pytest.mark.parametrize(

@@ -138,19 +138,19 @@ async def test_other_rules_are_reported_only_for_holders_of_the_invite(
 
 
 @pytest.mark.slow
-async def test_host_is_told_about_an_invited_player_whose_request_has_another_format(
+async def test_host_sees_a_warning_about_an_invited_player_whose_request_has_another_format(
     tmp_path: Path,
 ) -> None:
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
         invite = parse_invite(await ann.host())
-        for secret, is_told in (b"s" * 16, False), (invite.secret, True):
+        for secret, shows_warning in (b"s" * 16, False), (invite.secret, True):
             peer = await visit(group.nursery, invite, "ben", version=(18, 0, 5, 0))
             await peer.link.send([REQUEST_OF_0_5_0.replace(b"s" * 16, secret)])
             (answer,) = (await peer.hear(lambda presence: presence.answer)).answer
             assert answer.refusal == OTHER_RULES_REFUSAL
             warning = english((await ann.lobby()).warning)
-            assert ("ben does not have the same version as Ann" in warning) == is_told
+            assert ("ben does not have the same version as Ann" in warning) == shows_warning
 
 
 @pytest.mark.parametrize(
