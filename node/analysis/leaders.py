@@ -192,7 +192,10 @@ def _episodes(turns: Sequence[_Turn]) -> Iterator[list[_Turn]]:
 def _turns_by_leader(table: Table, faults: Sequence[Incident]) -> dict[int, list[_Turn]]:
     """Return a verdict on the leader's conduct in each view, grouped by the leader's slot.
 
-    A view is judged only if a node other than its leader has a recording and voted in it.
+    A view is judged only if a node other than its leader has a recording and voted in it. In its
+    first `EXCUSE_MS` as a leader, a validator that joined the table late is blamed only for a
+    conclusive failure. Its node may have just caught up, and then it must wait before it closes
+    betting (PROTOCOL 12.5).
     """
     orders = {epoch: order for report in table.reports for epoch, order in report.leaders.items()}
     rejected = {
@@ -205,7 +208,7 @@ def _turns_by_leader(table: Table, faults: Sequence[Incident]) -> dict[int, list
         slot: [fault for fault in faults if (fault.kind, fault.nodes) == (Kind.SLOW_DISK, (slot,))]
         for slot in table.traffic
     }
-    turns = defaultdict(list)
+    turns = defaultdict[int, list[_Turn]](list)
     for view_id in sorted({view_id for node in table.traffic.values() for view_id in node.views}):
         epoch, view = view_id
         if not (order := orders.get(epoch)):
@@ -220,6 +223,10 @@ def _turns_by_leader(table: Table, faults: Sequence[Incident]) -> dict[int, list
         }
         if witnesses:
             turn = _judge(witnesses)
+            first = turns[leader][0] if turns[leader] else turn
+            is_new = leader not in orders[min(orders)] and turn.ms <= first.ms + EXCUSE_MS
+            if is_new and turn.failure not in _CONCLUSIVE:
+                turn = turn._replace(failure=None)
             if turn.failure is not _Failure.SILENT or not _was_cut_off(table, leader, turn):
                 turns[leader].append(turn)
     return turns
