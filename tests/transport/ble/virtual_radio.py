@@ -154,9 +154,15 @@ def _close_socket(bus: MessageBus) -> None:
 
 @asynccontextmanager
 async def open_adapters(radio: Radio) -> AsyncIterator[tuple[list[Bluetooth], trio.Nursery]]:
-    """Yield the adapter of each computer, and a nursery that is cancelled before they close."""
+    """Yield the adapter of each computer, and a nursery that is cancelled before they close.
+
+    Each adapter is checked first, as a node checks its own. On its first use, bleak lists BlueZ's
+    objects, and it can miss a service that a connected device registers at that moment.
+    """
     async with AsyncExitStack() as stack:
         adapters = [await stack.enter_async_context(open_adapter(bus)) for bus in radio.buses]
+        for adapter in adapters:
+            await adapter.check()
         async with trio.open_nursery() as nursery:
             yield adapters, nursery
             nursery.cancel_scope.cancel()
