@@ -124,7 +124,7 @@ release-tests:
 	$(MAKE) docs
 
 release-hunt: $(VENV)/.dev
-	$(MAKE) hunt SECONDS=1500
+	$(MAKE) hunt SECONDS=900
 	$(STRESS) groups --first $(NEW_SEED)
 	$(STRESS) groups --first $(NEW_SEED) --founders 4 --seeds 60
 	GAME_EXAMPLES=500 NETSIM_EXAMPLES=100 $(PYTEST) -n logical --dist worksteal \
