@@ -13,8 +13,12 @@ from node.recording.notes import decode_note
 from node.recording.ring_buffer import RING_DIR, ring_files
 from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_scenario
 
-NESTED = Raw(b"\x91" * 100_000 + b"\x00")
-"""A decoder skips a surplus field, but descends into it to find its end."""
+NESTED = Raw(b"\x91" * 1_000_000 + b"\x00")
+"""A decoder skips a surplus field, but descends into it to find its end.
+
+Since Python 3.14, only the size of the stack limits the depth. A stack of 8 MB can hold 100,000
+levels.
+"""
 
 
 def test_nested_note_is_unreadable() -> None:
