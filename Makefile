@@ -114,14 +114,10 @@ WINDOWS_TESTS := tests/transport tests/e2e/test_update.py tests/node/cli/test_cl
   $(addprefix tests/node/,app control lifecycle network recording results runtime storage terminal)
 
 # Run it once on a release candidate. It installs first, and a failed part does not stop the others.
+# The tests come last, because CI has already run most of them on the candidate.
 release-check: programs $(VENV)/.wine
 	$(MAKE) $(WITH_NEWEST) $(VENV)/$(NEWEST_PYTHON)/.dist
-	$(MAKE) -j1 --keep-going release-tests release-hunt release-systems release-load release-faults release-fuzz
-
-release-tests:
-	$(MAKE) test-all STRICT=1
-	$(MAKE) test $(WITH_NEWEST)
-	$(MAKE) docs
+	$(MAKE) -j1 --keep-going release-hunt release-load release-faults release-systems release-fuzz release-tests
 
 release-hunt: $(VENV)/.dev
 	$(MAKE) hunt SECONDS=900
@@ -129,12 +125,6 @@ release-hunt: $(VENV)/.dev
 	$(STRESS) groups --first $(NEW_SEED) --founders 4 --seeds 60
 	GAME_EXAMPLES=500 NETSIM_EXAMPLES=100 $(PYTEST) -n logical --dist worksteal \
 	  tests/node/game/craps/test_settles.py tests/simulated/test_stateful.py
-
-release-systems: $(VENV)/.dev
-	$(MAKE) test-windows ARGS="-n logical --dist worksteal -m 'not simulation' $(WINDOWS_TESTS)"
-	$(MAKE) test-windows ARGS=--mixed-table
-	$(MAKE) test-dist $(WITH_NEWEST)
-	$(VENV)/$(NEWEST_PYTHON)/bin/python -m bench.startup --runs 9 --standalone dist/bitcraps-linux-x86_64
 
 release-load: floods
 	$(BIN)/python -m bench.flood --flood everything
@@ -147,8 +137,19 @@ release-faults: $(VENV)/.dev
 	$(STRESS) crash-points --stride 5 --seed $(NEW_SEED)
 	$(STRESS) lids --stride 16 --seed $(NEW_SEED)
 
+release-systems: $(VENV)/.dev
+	$(MAKE) test-windows ARGS="-n logical --dist worksteal -m 'not simulation' $(WINDOWS_TESTS)"
+	$(MAKE) test-windows ARGS=--mixed-table
+	$(MAKE) test-dist $(WITH_NEWEST)
+	$(VENV)/$(NEWEST_PYTHON)/bin/python -m bench.startup --runs 9 --standalone dist/bitcraps-linux-x86_64
+
 release-fuzz:
 	$(MAKE) fuzz SECONDS=240
+
+release-tests:
+	$(MAKE) test-all STRICT=1
+	$(MAKE) test $(WITH_NEWEST)
+	$(MAKE) docs
 
 # The long suites. docs/testing.md says after which changes to run each.
 .PHONY: mutants planted-bugs lids twins soak floods stopping catch-up full-lobby torture crash-points fuzz growth bench
