@@ -23,7 +23,7 @@ from node.group.admission.policy import verified_applicant
 from node.group.next_table.commands import Reconsider
 from node.group.next_table.machine import JOIN_MS
 from node.group.next_table.outgoing import own_consent
-from node.group.next_table.states import Signed
+from node.group.next_table.states import Signed, Stopped
 from node.group.presence import Computer, Consent, LobbyDescription, Presence, Terms
 from node.group.roster import Entry
 from node.proofs.replay import RefutedError
@@ -41,7 +41,7 @@ from tests.stress.group_cluster import (
     GroupNode,
     signed_request,
 )
-from tests.stress.group_tables import GroupDisk, GroupTable
+from tests.stress.group_tables import GroupDisk, GroupTable, game_of
 
 T = TypeVar("T")
 HONEST, HOSTILE = ("Ann", "Bob", "Cy", "Dan"), ("Mal", "Max", "Moe")
@@ -396,6 +396,7 @@ class GroupRun:
             cluster.settle(self._running)
             if not (waiting := [node for node in self._honest if node.table == old]):
                 break
+            self._continue_for_latecomers(waiting)
             for node in waiting:
                 agreement = node.agreement
                 named = [
@@ -407,12 +408,27 @@ class GroupRun:
                     node.press(without=() if node.host and node.identity != host else named)
         self._require_one_table(old, "stall: no screen offers a click that starts the game")
 
+    def _continue_for_latecomers(self, waiting: Sequence[GroupNode]) -> None:
+        """Let the founders of a full table press Continue if that table cannot play.
+
+        The attacker can sign a table and then stay away from it. Its latecomers are not offered
+        the game until it runs (PROTOCOL 15.5).
+        """
+        for node in self._honest:
+            if node in waiting or not isinstance(node.machine.state, Stopped):
+                continue
+            if all(self._began_full_without(node.chain_id, each) for each in waiting):
+                node.press_continue()
+
     def _is_left_behind(self, node: GroupNode) -> bool:
-        """Return True if `node` is offered a table that was founded with no room for it."""
+        """Return True if `node` is offered a game that began with no room for it."""
         offer = next(iter(node.situation.offers.open), None)
-        if offer is None:
-            return False
-        founders = self._cluster.tables[offer.chain_id].table.descriptor.members
+        return offer is not None and self._began_full_without(offer.chain_id, node)
+
+    def _began_full_without(self, chain_id: bytes, node: GroupNode) -> bool:
+        """Return True if the first table of this table's game was full, and lacked `node`."""
+        tables = self._cluster.tables
+        founders = tables[game_of(tables[chain_id].table)].table.descriptor.members
         return len(founders) == self._founders_max and node.own.member not in founders
 
     def _play_again_with_one_click(self) -> None:

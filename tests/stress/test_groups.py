@@ -235,6 +235,12 @@ def test_run_with_latecomers_passes() -> None:
 
 
 @pytest.mark.slow
+def test_latecomer_joins_after_the_founders_continue_without_an_absent_one() -> None:
+    """In this run, Mal signs a full table that needs its vote, and then stays away."""
+    GroupRun(1799216675, founders_max=4).run()
+
+
+@pytest.mark.slow
 def test_command_names_a_failing_seed_and_repeats_it() -> None:
     [bug] = [bug for bug in GROUP_BUGS if bug.name == "staller-unnamed"]
     with planted(bug):
