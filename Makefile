@@ -1,5 +1,7 @@
 # Each target creates .venv and installs its dependencies on first use. See CONTRIBUTING.md.
 PYTHON ?= python3
+COMMA := ,
+PYTHON_VERSION := $(shell cat .python-version)
 VENV := .venv
 BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
@@ -106,7 +108,7 @@ BALANCED_CROWD := $(BIN)/python -m bench.crowd --computers 4 --balancer haproxy 
   --rolls 1 --seconds 1 --faults isolate
 # Differs from run to run, unless `SEED` is given. Make prints it with each command.
 NEW_SEED = $(or $(SEED),$(shell date +%s))
-# The standalone files are built with this version.
+# Users may have a newer Python than the one in .python-version.
 NEWEST_PYTHON := python3.15
 WITH_NEWEST := PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/$(NEWEST_PYTHON)
 # The tests of the code that uses files, sockets and processes most directly.
@@ -115,8 +117,8 @@ WINDOWS_TESTS := tests/transport tests/e2e/test_update.py tests/node/cli/test_cl
 
 # Run it once on a release candidate. It installs first, and a failed part does not stop the others.
 # The tests come last, because CI has already run most of them on the candidate.
-release-check: programs $(VENV)/.wine
-	$(MAKE) $(WITH_NEWEST) $(VENV)/$(NEWEST_PYTHON)/.dist
+release-check: programs $(VENV)/.wine $(VENV)/.dist
+	$(MAKE) $(WITH_NEWEST) $(VENV)/$(NEWEST_PYTHON)/.test
 	$(MAKE) -j1 --keep-going release-hunt release-load release-faults release-systems release-fuzz release-tests
 
 release-hunt: $(VENV)/.dev
@@ -140,8 +142,8 @@ release-faults: $(VENV)/.dev
 release-systems: $(VENV)/.dev
 	$(MAKE) test-windows ARGS="-n logical --dist worksteal -m 'not simulation' $(WINDOWS_TESTS)"
 	$(MAKE) test-windows ARGS=--mixed-table
-	$(MAKE) test-dist $(WITH_NEWEST)
-	$(VENV)/$(NEWEST_PYTHON)/bin/python -m bench.startup --runs 9 --standalone dist/bitcraps-linux-x86_64
+	$(MAKE) test-dist
+	$(BIN)/python -m bench.startup --runs 9 --standalone dist/bitcraps-linux-x86_64
 
 release-fuzz:
 	$(MAKE) fuzz SECONDS=240
@@ -262,7 +264,7 @@ test-dist: programs dist $(VENV)/.wine
 # versions, except those of the Python packages in `UPGRADE`. `UPGRADE=all` upgrades everything.
 .PHONY: locks
 UPGRADES_ALL := $(filter all,$(UPGRADE))
-LOCK := $(BIN)/uv pip compile --quiet --universal --python-version 3.11 --generate-hashes \
+LOCK := $(BIN)/uv pip compile --quiet --universal --python-version $(PYTHON_VERSION) --generate-hashes \
   --no-emit-index-url --no-header --no-annotate \
   $(if $(UPGRADES_ALL),--upgrade,$(addprefix --upgrade-package=,$(UPGRADE)))
 # The lock files are installed into one environment, so they all take their versions from the largest.
@@ -280,14 +282,33 @@ $(VENV)/.wine: $(VENV)/.dev
 	@command -v wine >/dev/null || $(BIN)/python -m tests.programs --no-install-recommends wine wine64 binutils
 	@touch $@
 
-$(VENV)/bin/python:
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' 2>/dev/null || \
-	  { echo "BitCraps needs Python 3.11 or newer, but $(PYTHON) is older or missing. Try: make PYTHON=python3.12 $(MAKECMDGOALS)"; exit 2; }
+IS_NEW_ENOUGH := -c 'import sys; sys.exit(sys.version_info < ($(subst .,$(COMMA),$(PYTHON_VERSION))))'
+BOOTSTRAP := $(VENV)/bootstrap
+
+# An environment of an older Python is replaced, and everything is installed again.
+$(VENV)/.python: .python-version
+	@$(BIN)/python $(IS_NEW_ENOUGH) 2>/dev/null || $(MAKE) --no-print-directory new-venv
+	@touch $@
+
+.PHONY: new-venv uv-venv
+new-venv:
+	@command -v $(PYTHON) >/dev/null || \
+	  { echo "BitCraps needs Python $(PYTHON_VERSION) or newer, but $(PYTHON) is missing. Install it, or run make with PYTHON=PATH."; exit 2; }
 	@$(PYTHON) -c 'import venv, ensurepip' 2>/dev/null || \
 	  { echo "Python's venv module is missing. On Debian or Ubuntu: apt install python3-venv"; exit 2; }
-	$(PYTHON) -m venv $(VENV)
+	rm -rf $(BIN) $(VENV)/lib
+	@if $(PYTHON) $(IS_NEW_ENOUGH); then $(PYTHON) -m venv $(VENV); else $(MAKE) --no-print-directory uv-venv; fi
 
-$(VENV)/.runtime: requirements.lock pyproject.toml | $(VENV)/bin/python
+# `PYTHON` is too old, so it only installs uv. That finds the right version, or downloads it into .venv.
+uv-venv:
+	$(PYTHON) -m venv $(BOOTSTRAP)
+	sed -n '/^uv==/,/[^\\]$$/p' requirements-dev.lock > $(BOOTSTRAP)/uv.lock
+	$(BOOTSTRAP)/bin/python -m pip --disable-pip-version-check --quiet install --require-hashes -r $(BOOTSTRAP)/uv.lock
+	@UV_PYTHON_INSTALL_DIR=$(BOOTSTRAP)/python $(BOOTSTRAP)/bin/uv venv --quiet --allow-existing --python $(PYTHON_VERSION) $(VENV) || \
+	  { echo "BitCraps needs Python $(PYTHON_VERSION) or newer, and could not download it. Install it, and run make again."; exit 2; }
+	$(BIN)/python -m ensurepip --default-pip >/dev/null
+
+$(VENV)/.runtime: requirements.lock pyproject.toml $(VENV)/.python
 	$(PIP) install --require-hashes -r requirements.lock
 	$(PIP) install --no-deps --no-build-isolation -e .
 	@touch $@

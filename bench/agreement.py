@@ -26,10 +26,9 @@ import random
 import time
 from collections.abc import Callable, Sequence
 from statistics import fmean, median
-from typing import Any
+from typing import Any, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from bench import print_interpreter
 from bench.measures import rounded

@@ -20,10 +20,10 @@ import tempfile
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
+from typing import override
 
 import trio
 import trio.testing
-from typing_extensions import override
 
 from bench import print_interpreter
 from bench.targets import Target, exit_if_missed
@@ -126,7 +126,7 @@ async def run_node(
     adapter: Adapter,
     run: Run,
     *,
-    task_status: "trio.TaskStatus[ProtocolRuntime]",
+    task_status: trio.TaskStatus[ProtocolRuntime],
 ) -> None:
     """Run a node whose only links are those of `adapter`, until cancelled."""
     folder.mkdir()  # noqa: ASYNC240  (the simulated clock would jump while a thread does this)

@@ -17,9 +17,7 @@ import time
 from collections.abc import Sequence
 from contextlib import ExitStack, closing
 from pathlib import Path
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from bench import print_interpreter
 from bench.agreement import SimulatedTable

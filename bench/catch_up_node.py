@@ -3,9 +3,7 @@
 import time
 from collections.abc import Sequence
 from pathlib import Path
-from typing import Any
-
-from typing_extensions import override
+from typing import Any, override
 
 from bench.phases import run_worker
 from bench.processes import read_line

@@ -8,20 +8,19 @@ import itertools
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 import trio
 
 from bench.measures import quantile
 
-Operation = TypeVar("Operation")
 TICK_SECONDS = 0.001
 """Minimum interval between two batches of open-loop submissions."""
 Done = Callable[[bool], object]
 """Completion callback. Its argument is True if the operation was accepted and finalized."""
 
 
-class Clients(Generic[Operation]):
+class Clients[Operation]:
     """The clients of one node. Only operations that complete in the measurement window count."""
 
     def __init__(

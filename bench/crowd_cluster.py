@@ -12,9 +12,9 @@ import shutil
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import override
 
 import trio
-from typing_extensions import override
 
 from bench.crowd_match import NO_LOSSES, PROXY_ADDRESS
 from bench.crowd_nodes import POLL_SECONDS, TIMEOUT_SECONDS, Computer, report

@@ -66,7 +66,7 @@ class App(Computer):
         create_keys(self.data_dir.identity)
         self._lobby = Watched[Json]({})
 
-    async def run(self, task_status: "trio.TaskStatus[None]") -> None:
+    async def run(self, task_status: trio.TaskStatus[None]) -> None:
         """Run the app and receive its page's updates, until cancelled."""
         async with trio.open_nursery() as nursery:
             with self.log.open("ab") as log:
@@ -184,7 +184,7 @@ class Match:
             if options.guests >= PAGE_CPU_GUESTS_MIN:
                 self._check(results, cpu_ms_per_phone=PAGE_CPU_MS_MAX)
 
-    async def _watch_in_chromium(self, code: Code, task_status: "trio.TaskStatus[None]") -> None:
+    async def _watch_in_chromium(self, code: Code, task_status: trio.TaskStatus[None]) -> None:
         from bench.crowd_chromium import visit_table  # Only this option needs Playwright.
 
         def wait_for_scan() -> None:

@@ -7,7 +7,7 @@ import subprocess
 import sys
 from collections.abc import Callable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any
 from urllib.parse import urlsplit
 
 import psutil
@@ -31,8 +31,6 @@ TIMEOUT_SECONDS = 180
 """Limit of each wait. It only ends a run that has failed."""
 POLL_SECONDS = 0.5
 
-Reply = TypeVar("Reply")
-
 
 def report(phase: str, **values: object) -> None:
     """Print the results of a phase."""
@@ -48,7 +46,7 @@ class Computer(NodeProcess):
         assert self.process is not None, "the node was started"
         return psutil.Process(self.process.pid)
 
-    async def call(self, request: Handled[Any, Reply]) -> Reply:
+    async def call[Reply](self, request: Handled[Any, Reply]) -> Reply:
         """Make a request on the node's local socket."""
         async with await open_control(self.data_dir.root) as client:
             return await client.call(request)

@@ -383,7 +383,7 @@ class Attacker:
                         response = await _read_answers(stream, len(batch))
                     else:
                         response = await _read_response(stream)
-                except (OSError, trio.BrokenResourceError):
+                except OSError, trio.BrokenResourceError:
                     if stream is not None:
                         stream.socket.close()
                     stream, response = None, b""

@@ -82,7 +82,7 @@ async def measure(root: Path, rolls: int, idle_seconds: float) -> dict[str, floa
         await trio.sleep(POLL_SECONDS)  # The last payout's messages are still in flight.
         played_s, woken = cpu_seconds(processes), wakeups(processes)
         await trio.sleep(idle_seconds)
-        idle_wakeups = median(map(operator.sub, wakeups(processes), woken))
+        idle_wakeups = median(map(operator.sub, wakeups(processes), woken, strict=False))
         return {
             "rolls": rolls,
             "cpu_s": round(played_s, 1),

@@ -20,7 +20,7 @@ ROOT = Path(__file__).parent.parent
 class Processes:
     """The worker processes of one system under test."""
 
-    def __init__(self, children: Sequence["subprocess.Popen[str]"]) -> None:
+    def __init__(self, children: Sequence[subprocess.Popen[str]]) -> None:
         """Control `children`, which must have pipes for standard input and output."""
         self._children = children
 
@@ -33,7 +33,7 @@ class Processes:
             child.stdin.flush()
         return [self._read_reply(child) for child in self._children]
 
-    def _read_reply(self, child: "subprocess.Popen[str]") -> Any:
+    def _read_reply(self, child: subprocess.Popen[str]) -> Any:
         assert child.stdout is not None
         line = child.stdout.readline()
         if not line:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from contextlib import closing
 from functools import partial
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 from bench import print_interpreter
 from bench.measures import rounded
@@ -42,8 +42,6 @@ LIMIT_MS = 3_600_000
 RECORDS_PER_COMMIT = 5_000
 """Records per transaction when a simulated chain is written to a store."""
 
-T = TypeVar("T")
-
 
 def build_chain(blocks: int) -> CrapsCluster:
     """Simulate a table until it has `blocks` blocks, with evenly spaced validator changes."""
@@ -60,7 +58,7 @@ def build_chain(blocks: int) -> CrapsCluster:
     return table
 
 
-def timed(call: Callable[[], T]) -> tuple[float, T]:
+def timed[T](call: Callable[[], T]) -> tuple[float, T]:
     """Return the CPU seconds and the result of one call."""
     start = time.process_time()
     result = call()

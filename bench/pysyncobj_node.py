@@ -13,13 +13,12 @@ import time
 from collections.abc import Iterator
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 from msgspec.structs import astuple
 from pysyncobj import FAIL_REASON, SyncObj, SyncObjConf, replicated
 from pysyncobj.journal import FileJournal
 from pysyncobj.transport import TCPTransport
-from typing_extensions import override
 
 from bench.clients import Clients, Done
 from bench.commit_node import SESSIONS
@@ -182,7 +181,7 @@ def main() -> None:
     machine.destroy()
 
 
-def read_phases(phases: "queue.SimpleQueue[Any]") -> None:
+def read_phases(phases: queue.SimpleQueue[Any]) -> None:
     """Put each phase from the parent process on the queue, then None at end of input."""
     while phase := read_line():
         phases.put(phase)

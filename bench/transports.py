@@ -16,6 +16,7 @@ import tempfile
 import time
 from collections.abc import AsyncIterator, Awaitable, Callable
 from pathlib import Path
+from typing import override
 
 import trio
 from aioquic.asyncio.client import connect as connect_quic
@@ -26,7 +27,6 @@ from aioquic.quic.events import QuicEvent, StreamDataReceived
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from typing_extensions import override
 
 from bench import print_interpreter
 from bench.measures import quantile
@@ -196,7 +196,7 @@ async def measure_ping_pong(transport: str) -> float:
 class QuicEndpoint(QuicConnectionProtocol):
     """QUIC endpoint that passes received stream data to `on_data`."""
 
-    on_data: Callable[["QuicEndpoint", int, bytes], None]
+    on_data: Callable[[QuicEndpoint, int, bytes], None]
 
     @override
     def quic_event_received(self, event: QuicEvent) -> None:

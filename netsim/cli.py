@@ -17,12 +17,11 @@ from functools import partial
 from importlib.util import find_spec
 from pathlib import Path
 from time import time_ns
-from typing import Any
+from typing import Any, override
 
 import click
 import msgspec
 from msgspec.structs import replace
-from typing_extensions import override
 
 from netsim.api import load_scenario
 from netsim.model.distributions import parse_duration

@@ -6,9 +6,9 @@ its peers when it resumes.
 """
 
 import time
+from typing import override
 
 import trio
-from typing_extensions import override
 
 READ_INTERVAL_SECONDS = 1.0
 """The longest that trio may sleep, so that a running process reads the clock this often."""
@@ -30,10 +30,7 @@ def monotonic_ms() -> int:
 
 
 class RunningClock(trio.abc.Clock):
-    """A clock for `trio.run` that advances only while this process is running.
-
-    It reads `perf_counter`, because `monotonic` has steps of 15.6 ms on Windows before Python 3.13.
-    """
+    """A clock for `trio.run` that advances only while this process is running."""
 
     def __init__(self) -> None:
         """Start the clock at 0."""

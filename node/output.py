@@ -13,10 +13,9 @@ import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Hashable, Iterator
 from contextlib import ExitStack, contextmanager, redirect_stderr, redirect_stdout, suppress
-from typing import NamedTuple, TextIO
+from typing import NamedTuple, TextIO, override
 
 import trio
-from typing_extensions import override
 
 from node.system import is_terminal
 
@@ -31,7 +30,7 @@ RETRY_SECONDS = 0.02
 
 
 class _Message(NamedTuple):
-    stream: "QueuedStream"
+    stream: QueuedStream
     data: bytes
 
 

@@ -40,7 +40,7 @@ def qr_text(text: str, *, border: int = STANDARD_BORDER) -> str:
     return "".join(f"{_WHITE_ON_BLACK}{line}{_RESET}\n" for line in lines.getvalue().splitlines())
 
 
-def _encode(text: str) -> "QRCode":
+def _encode(text: str) -> QRCode:
     import segno  # Imported here so that the app starts faster.
 
     return segno.make_qr(text)

@@ -299,7 +299,7 @@ def raise_open_files_limit(wanted: int) -> int:
         if soft != resource.RLIM_INFINITY and soft < wanted:
             try:
                 resource.setrlimit(resource.RLIMIT_NOFILE, (wanted, hard))
-            except (OSError, ValueError):  # macOS has a further limit.
+            except OSError, ValueError:  # macOS has a further limit.
                 return max(soft, raise_open_files_limit(wanted * 3 // 4))
     return wanted
 

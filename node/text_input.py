@@ -9,10 +9,10 @@ import io
 import json
 import sys
 import tokenize
+from collections.abc import Buffer
 from contextlib import suppress
 from pathlib import Path
-
-from typing_extensions import Buffer, override
+from typing import override
 
 from node.system import is_terminal
 

@@ -8,10 +8,9 @@ import json
 import re
 from collections.abc import Iterator, Mapping, Sequence
 from importlib import resources
-from typing import TypeAlias
+from typing import TypeAlias, override
 
 import msgspec
-from typing_extensions import override
 
 NAMES_LISTED_MAX = 16
 NAMES_OF_A_CROWD = 3
@@ -33,7 +32,7 @@ class Text(msgspec.Struct, frozen=True):
     """
 
     code: str
-    values: dict[str, "TextValue"] = {}
+    values: dict[str, TextValue] = {}
 
     @override
     def __hash__(self) -> int:

@@ -1,14 +1,11 @@
 """A value that tasks can wait for."""
 
 from collections.abc import Callable
-from typing import Generic, TypeVar
 
 import trio
 
-T = TypeVar("T")
 
-
-class Watched(Generic[T]):
+class Watched[T]:
     """Holds a value, and wakes the waiting tasks when it changes. A slow task skips values.
 
     Attributes:

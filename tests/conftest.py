@@ -204,7 +204,7 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     """Fail a `unit` or `simulation` test that starts a Python process."""
     yield
     if _child_processes and any(map(item.get_closest_marker, IN_PROCESS_KINDS)):
@@ -232,7 +232,7 @@ def rewrite(request: pytest.FixtureRequest) -> bool:
 
 
 @pytest.fixture(scope="session")
-def browser() -> Iterator["Browser"]:
+def browser() -> Iterator[Browser]:
     """The one Chromium of this test process. Playwright cannot be started twice in a thread."""
     from playwright.sync_api import expect, sync_playwright
 

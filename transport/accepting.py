@@ -8,9 +8,9 @@ import socket
 from collections import deque
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager, nullcontext, suppress
+from typing import override
 
 import trio
-from typing_extensions import override
 
 BATCH_MAX = 128
 """The most connections that are accepted in one step. Each takes about 0.2 ms to set up."""

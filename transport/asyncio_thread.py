@@ -3,11 +3,9 @@
 import asyncio
 from collections.abc import AsyncIterator, Coroutine
 from contextlib import asynccontextmanager
-from typing import Any, TypeVar
+from typing import Any
 
 import trio
-
-T = TypeVar("T")
 
 
 class AsyncioThread:
@@ -17,7 +15,7 @@ class AsyncioThread:
         """Wrap a running event loop. Use `asyncio_thread` to create an instance."""
         self.loop, self.token = loop, token
 
-    async def call(self, coroutine: Coroutine[Any, Any, T]) -> T:
+    async def call[T](self, coroutine: Coroutine[Any, Any, T]) -> T:
         """Run `coroutine` in the asyncio thread and return its result or raise its exception."""
         future = asyncio.run_coroutine_threadsafe(coroutine, self.loop)
         done = trio.Event()
@@ -33,7 +31,7 @@ class AsyncioThread:
 async def asyncio_thread() -> AsyncIterator[AsyncioThread]:
     """Run an asyncio event loop in a worker thread. Its remaining tasks are cancelled on exit."""
 
-    async def run(task_status: "trio.TaskStatus[tuple[AsyncioThread, asyncio.Event]]") -> None:
+    async def run(task_status: trio.TaskStatus[tuple[AsyncioThread, asyncio.Event]]) -> None:
         token = trio.lowlevel.current_trio_token()
 
         async def main() -> None:

@@ -6,10 +6,9 @@ import socket
 from collections import Counter
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import NamedTuple, Protocol
+from typing import NamedTuple, Protocol, override
 
 import trio
-from typing_extensions import override
 
 RECORD_BYTES_MAX = 65_535
 """Maximum size of a carrier frame, which holds one Noise message (Noise spec, section 3)."""

@@ -12,7 +12,6 @@ from collections import Counter
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import suppress
 from functools import partial
-from typing import TypeVar
 
 import msgspec
 import trio
@@ -37,8 +36,6 @@ from transport.udp.connection import HELLO_ATTEMPTS_MAX, DatagramStream, UdpList
 from transport.udp.sockets import SocketAddress
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
-C = TypeVar("C", bound=Link | StreamCarrier | trio.SocketStream)
 
 DIAL_TIMEOUT_SECONDS = 5
 NEXT_ADDRESS_SECONDS = 0.5
@@ -114,7 +111,9 @@ async def dial(
     return await open_link(carrier, credentials, prologue, roster, counters, initiator=True)
 
 
-async def dial_first(addresses: Sequence[T], dial_one: Callable[[T], Awaitable[C]]) -> C:
+async def dial_first[T, C: Link | StreamCarrier | trio.SocketStream](
+    addresses: Sequence[T], dial_one: Callable[[T], Awaitable[C]]
+) -> C:
     """Dial several addresses of one peer, and return the first connection that opens.
 
     The attempts overlap, as in RFC 8305, because some of a computer's addresses are silent from
@@ -182,7 +181,7 @@ async def _connect_fastest(address: Address, *, remote: str, is_trusted: bool) -
             await tcp_failed.wait()  # Loopback loses no packets, so TCP fails quickly.
         try:
             stream = await connect(address, HELLO_ATTEMPTS_MAX if is_trusted else UNVERIFIED_HELLOS)
-        except (OSError, UnicodeError):
+        except OSError, UnicodeError:
             udp_failed.set()
             return
         try:
@@ -280,7 +279,7 @@ class LinkListener:
     async def serve(
         self,
         address: Address,
-        task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED,
+        task_status: trio.TaskStatus[list[Address]] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Accept TCP and UDP connections on `address` until cancelled.
 

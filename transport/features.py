@@ -16,11 +16,6 @@ On Windows, it is undefined which of the sockets on a port receives a datagram.
 """
 TRUNCATES_DATAGRAMS = sys.platform != "win32"
 """True if receiving a datagram into a buffer that is too short is not an error."""
-IP_PKTINFO = 26 if sys.platform == "darwin" else 8
-"""Socket option of ip(7) that reports the local address to which a datagram was sent.
-
-The `socket` module has this constant only from Python 3.12 on.
-"""
 TCP_INFO: int | None = 11 if sys.platform == "linux" else None
 """Socket option of tcp(7) for `struct tcp_info`. Other systems lack it or use another layout."""
 
@@ -37,7 +32,7 @@ def request_called_host(udp_socket: socket.socket) -> None:
         if udp_socket.family == socket.AF_INET6:
             udp_socket.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_RECVPKTINFO, 1)
         else:
-            udp_socket.setsockopt(socket.IPPROTO_IP, IP_PKTINFO, 1)
+            udp_socket.setsockopt(socket.IPPROTO_IP, socket.IP_PKTINFO, 1)
 
 
 def ignore_closing_connections(tcp_socket: socket.socket) -> None:

@@ -108,7 +108,7 @@ async def open_link(
     counters: Counters,
     *,
     initiator: bool,
-) -> "Link":
+) -> Link:
     """Run the Noise handshake over `carrier` and return the established link.
 
     The handshake times out after 10 s. The carrier is closed if the handshake fails.

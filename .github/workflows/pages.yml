@@ -18,7 +18,7 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.12"
+          python-version-file: .python-version
       # A deployment replaces the whole site. Before the API version changes, tag its last commit
       # as `site-vN`, so that the links of older nodes keep working.
       - name: Write one folder for each API version

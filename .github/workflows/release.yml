@@ -36,7 +36,7 @@ jobs:
       # No cache, because other workflows could write to it.
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.15" # The newest for which all locked packages have wheels.
+          python-version-file: .python-version
       # The commands of `make dist`. Windows has no `make`.
       - name: Install
         run: |

@@ -23,9 +23,12 @@ jobs:
           persist-credentials: false
       - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
         with:
-          python-version: "3.11"
+          python-version-file: .python-version
           cache: pip
           cache-dependency-path: requirements*.lock
+      - uses: actions/setup-node@2028fbc5c25fe9cf00d9f06a71cc4710d4507903 # v6.0.0
+        with:
+          node-version-file: package.json
       - run: make check
       - run: make docs
       # Not GitHub Pages: that origin holds the keys of guests (pages.yml).
@@ -43,13 +46,13 @@ jobs:
       fail-fast: false
       matrix:
         include:
-          - { os: ubuntu-24.04, python: "3.11", browser: /usr/bin/google-chrome }
+          - { os: ubuntu-24.04, python: "3.14", browser: /usr/bin/google-chrome }
           - { os: ubuntu-24.04, python: "3.x", browser: /usr/bin/google-chrome } # the newest
           - os: macos-latest
-            python: "3.13"
+            python: "3.14"
             browser: /Applications/Google Chrome.app/Contents/MacOS/Google Chrome
           - os: windows-latest
-            python: "3.12"
+            python: "3.14"
             browser: C:\Program Files\Google\Chrome\Application\chrome.exe
     env:
       CHROMIUM: ${{ matrix.browser }}

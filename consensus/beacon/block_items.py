@@ -8,7 +8,7 @@ and reused for proposing, voting and replaying.
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from typing import Annotated, TypeVar
+from typing import Annotated
 
 import msgspec
 
@@ -40,9 +40,6 @@ from consensus.vss.dealing import (
     read_grid,
     split_digests,
 )
-
-K = TypeVar("K")
-V = TypeVar("V")
 
 DEAL_BYTES_MAX = 256
 """Maximum size of a signed deal header."""
@@ -292,7 +289,7 @@ def read_deal(deal: bytes) -> DealHeader | str:
         return f"a deal header is malformed: {error}"
 
 
-def _cache_result(cache: dict[K, V], key: K, result: V) -> None:
+def _cache_result[K, V](cache: dict[K, V], key: K, result: V) -> None:
     cache[key] = result
     if len(cache) > VALIDATION_CACHE_SIZE:
         del cache[next(iter(cache))]

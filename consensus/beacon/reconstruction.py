@@ -301,7 +301,7 @@ class RollReconstruction:
         """
         return any(secret.has_invalid_share and secret.opening is None for secret in self._secrets)
 
-    def pop_invalid_reveals(self, *, is_settled: bool = False) -> list["InvalidReveal"]:
+    def pop_invalid_reveals(self, *, is_settled: bool = False) -> list[InvalidReveal]:
         """Remove and return the reveals that contain a provably false share.
 
         Their signatures have not been verified. The list is empty until the secrets are known,

@@ -53,7 +53,7 @@ class PendingRoll(Record, frozen=True):
     close_hash: Annotated[bytes, msgspec.Meta(max_length=32)]
     positions: tuple[SecretPosition, ...]
 
-    def with_close_hash(self, close_hash: bytes) -> "PendingRoll":
+    def with_close_hash(self, close_hash: bytes) -> PendingRoll:
         """Return a copy with `close_hash` set to the hash of the block that closed betting."""
         return PendingRoll(self.roll, self.height, close_hash, self.positions)
 
@@ -98,7 +98,7 @@ class RollsLeaf(Record, frozen=True):
 
     def open_newest(
         self, context: BeaconContext, close_hash: bytes, settle: Settle
-    ) -> "SettledRoll | str":
+    ) -> SettledRoll | str:
         """Verify the settlement of the newest pending roll. Return its result or an error message.
 
         Call this on the beacon state just after the block that closed betting for that roll.
@@ -180,13 +180,13 @@ class BeaconState:
         self._has_enough_dealers: bool | None = None
 
     @classmethod
-    def genesis(cls, context: BeaconContext) -> "BeaconState":
+    def genesis(cls, context: BeaconContext) -> BeaconState:
         """Return the state at the start of an epoch, without dealt secrets or rolls."""
         n = context.validators.n
         return cls(context, (_EMPTY_DEALER,) * n, RollsLeaf(0, ((),) * n, ()))
 
     @classmethod
-    def from_leaves(cls, context: BeaconContext, leaves: tuple[bytes, ...]) -> "BeaconState":
+    def from_leaves(cls, context: BeaconContext, leaves: tuple[bytes, ...]) -> BeaconState:
         """Rebuild a state from Merkle leaves that the caller has verified against a state root.
 
         Raises:
@@ -212,7 +212,7 @@ class BeaconState:
         )  # fmt: skip
         return cls(context, slots, rolls)
 
-    def fork(self) -> "BeaconState":
+    def fork(self) -> BeaconState:
         """Return an independent copy of the state."""
         return copy(self)
 

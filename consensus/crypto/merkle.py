@@ -45,7 +45,7 @@ class MerkleTree:
     def __len__(self) -> int:
         return len(self._layers[0])
 
-    def updated(self, leaves: Mapping[int, bytes]) -> "MerkleTree":
+    def updated(self, leaves: Mapping[int, bytes]) -> MerkleTree:
         """Return a copy of the tree with the given leaves replaced or appended.
 
         `leaves` maps a leaf index to its new content. Appended leaves must not leave a gap. Only
@@ -93,7 +93,7 @@ class MerkleTree:
 def _build_layers(below: list[bytes]) -> list[list[bytes]]:
     layers = [below]
     while len(below) > 1:
-        above = list(map(_node, below[::2], below[1::2]))
+        above = list(map(_node, below[::2], below[1::2], strict=False))
         if len(below) & 1:  # an unpaired last node moves up unchanged, as in RFC 9162
             above.append(below[-1])
         layers.append(below := above)

@@ -41,8 +41,8 @@ def recover(holders: tuple[int, ...], values: Sequence[int], n: int) -> tuple[in
     for holder, value in zip(holders, values, strict=True):
         all_shares[holder] = value
     for holder, row in rows:
-        all_shares[holder] = sum(map(mul, row, values)) % PRIME
-    return sum(map(mul, secret_row, values)) % PRIME, all_shares
+        all_shares[holder] = sum(map(mul, row, values, strict=False)) % PRIME
+    return sum(map(mul, secret_row, values, strict=False)) % PRIME, all_shares
 
 
 _Row = tuple[int, ...]

@@ -6,7 +6,7 @@ effect, so a node never sends a message that it could lose in a crash (PROTOCOL 
 
 from collections import defaultdict
 from collections.abc import Iterable
-from typing import Generic, TypeAlias, TypeVar, final
+from typing import TypeAlias, final
 
 import msgspec
 
@@ -206,9 +206,6 @@ LogRecord: TypeAlias = (
 )
 
 
-Logged = TypeVar("Logged", bound=LogRecord)
-
-
 class Recovered(msgspec.Struct, frozen=True, kw_only=True):
     """The journal contents that a node loads at startup, grouped by type, oldest first.
 
@@ -231,13 +228,13 @@ class Recovered(msgspec.Struct, frozen=True, kw_only=True):
     evidence: tuple[EvidenceLogged, ...] = ()
 
     @classmethod
-    def of(cls, records: Iterable[LogRecord]) -> "Recovered":
+    def of(cls, records: Iterable[LogRecord]) -> Recovered:
         """Group journal records by type. Erase instructions are ignored."""
         by_type: dict[type, list[LogRecord]] = defaultdict(list)
         for record in records:
             by_type[type(record)].append(record)
 
-        def of_type(kind: type[Logged]) -> tuple[Logged, ...]:
+        def of_type[Logged: LogRecord](kind: type[Logged]) -> tuple[Logged, ...]:
             return tuple(record for record in by_type[kind] if isinstance(record, kind))
 
         return cls(
@@ -269,10 +266,7 @@ class Persist(msgspec.Struct, frozen=True, gc=False):
     records: tuple[LogRecord, ...]
 
 
-PeerT = TypeVar("PeerT")
-
-
-class Send(msgspec.Struct, Generic[PeerT], frozen=True, gc=False):
+class Send[PeerT](msgspec.Struct, frozen=True, gc=False):
     """Effect: send a frame to one peer, or to all peers if `to` is None.
 
     The type of `to` depends on the sender. The consensus coordinator and the beacon use the
@@ -290,7 +284,7 @@ class RequestEntropy(msgspec.Struct, frozen=True, gc=False):
     size: int
 
 
-class PeerFault(msgspec.Struct, Generic[PeerT], frozen=True, gc=False):
+class PeerFault[PeerT](msgspec.Struct, frozen=True, gc=False):
     """Effect: report that a peer violated the protocol, with a description in `fault`.
 
     The runtime counts and logs the fault. It sends no reply to the peer.

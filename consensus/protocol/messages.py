@@ -457,7 +457,7 @@ def parse_frame(frame: bytes) -> tuple[FrameType, Message]:
     return frame_type, decode_as(frame[1:], record)  # type: ignore[return-value]
 
 
-def frame(frame_type: FrameType, body: "Record | bytes") -> bytes:
+def frame(frame_type: FrameType, body: Record | bytes) -> bytes:
     """Return the frame for `body`. A body that is already encoded is used unchanged."""
     return bytes((frame_type,)) + (body if isinstance(body, bytes) else encode(body))
 

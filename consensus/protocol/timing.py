@@ -117,13 +117,13 @@ class Timing:
         form a quorum with this node, unless this node's last proposal needed a slower peer.
         """
 
-    def inherit(self, previous: "Timing") -> None:
+    def inherit(self, previous: Timing) -> None:
         """Carry over the previous epoch's estimate of the validators' common wall-clock time.
 
         The estimate is used until this epoch's validators have reported their own clocks.
         """
-        self._base_ms, self._floor_ms = previous._base_ms, previous._floor_ms  # noqa: SLF001  (same class)
-        self._offset_ms = previous._offset_ms  # noqa: SLF001
+        self._base_ms, self._floor_ms = previous._base_ms, previous._floor_ms
+        self._offset_ms = previous._offset_ms
         self._discard_offsets()
 
     def detect_step(self, now: Now) -> bool:

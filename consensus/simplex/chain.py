@@ -247,7 +247,7 @@ class Chain:
     def build(
         self,
         parent: Tip,
-        context: "ChainEpoch",
+        context: ChainEpoch,
         *,
         view: int,
         time_ms: int,

@@ -144,7 +144,7 @@ class LeafScheme(msgspec.Struct, frozen=True):
     prefix: bytes
 
     @classmethod
-    def of(cls, chain_id: bytes, epoch: int, dealer: int, batch: int) -> "LeafScheme":
+    def of(cls, chain_id: bytes, epoch: int, dealer: int, batch: int) -> LeafScheme:
         """Return the scheme for hashing the shares of one batch of secrets into Merkle leaves."""
         numbers = epoch.to_bytes(8, "big") + bytes((dealer,)) + batch.to_bytes(8, "big")
         return cls(chain_id + numbers)

@@ -67,7 +67,7 @@ class State:
     writes: int
     values: dict[str, int]
 
-    def after(self, writes: list[Write]) -> "State":
+    def after(self, writes: list[Write]) -> State:
         """Return the state after one more block with these writes."""
         changes = {write.key: write.value for write in writes}
         return State(self.height + 1, self.writes + len(writes), self.values | changes)

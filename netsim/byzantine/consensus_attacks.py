@@ -9,10 +9,9 @@ import random
 from abc import ABC, abstractmethod
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import TypeAlias
+from typing import TypeAlias, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from consensus.crypto.signing import Domain, build_envelope, sign_envelope
 from consensus.encoding import DecodeError, decode_as, digest, encode
@@ -51,7 +50,7 @@ class Adversary:
     def __init__(
         self,
         context: AdversaryContext,
-        strategy: "HonestStrategy",
+        strategy: HonestStrategy,
         rng: random.Random | None = None,
     ) -> None:
         """Wrap the honest node in `context`.

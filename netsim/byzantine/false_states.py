@@ -64,7 +64,7 @@ class Handover:
     @classmethod
     def after(
         cls, true: ChainState, context: ChainContext, victim: int, accomplice: Signer, blocks: int
-    ) -> "Handover":
+    ) -> Handover:
         """Return the handover that valid blocks could make `blocks` blocks after the state `true`.
 
         That state must have one validator, and no pending roll.

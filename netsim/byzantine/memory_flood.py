@@ -4,8 +4,7 @@ The attacker never signs two conflicting messages, so it cannot be convicted and
 """
 
 from collections.abc import Callable, Mapping
-
-from typing_extensions import override
+from typing import override
 
 from consensus.crypto.signing import Domain, build_envelope, key_id
 from consensus.encoding import Record, digest, encode

@@ -3,7 +3,6 @@
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Sequence
 from contextlib import suppress
-from typing import Generic, TypeVar
 
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Now, Send
@@ -18,13 +17,11 @@ from netsim.cluster.adversary import AdversaryContext
 from netsim.model.host import SimulatedNode
 from node.replica.effects import PeerId
 
-_Twin = TypeVar("_Twin", bound=SimulatedNode)
 
-
-class NodePair(ABC, Generic[_Twin]):
+class NodePair[Twin: SimulatedNode](ABC):
     """Two nodes with one identity. A subclass decides which frames each of them exchanges."""
 
-    def __init__(self, context: AdversaryContext, first: _Twin, second: _Twin) -> None:
+    def __init__(self, context: AdversaryContext, first: Twin, second: Twin) -> None:
         """Run both nodes on the host of `context`."""
         self.nodes, self._context = (first, second), context
 

@@ -4,8 +4,9 @@ Most of them commit offences that their own signatures prove. `FalseAccuser` ins
 evidence against other validators, which honest nodes must reject.
 """
 
+from typing import override
+
 from msgspec.structs import replace
-from typing_extensions import override
 
 from consensus.beacon.block_items import CERTIFICATE_KIND, DealCertificate
 from consensus.crypto.signing import Domain, build_envelope, parse_envelope

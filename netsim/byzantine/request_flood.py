@@ -4,7 +4,7 @@ Half of the attacker's frames request old blocks or their headers. The type of t
 changes every `PHASE_MS`: it is each frame type in turn, and then a random mix of types.
 """
 
-from typing_extensions import override
+from typing import override
 
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import (

@@ -2,10 +2,9 @@
 
 import random
 from collections.abc import Callable, Mapping, Sequence
-from typing import Any
+from typing import Any, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from consensus.crypto.signing import Domain, build_envelope, key_id, parse_envelope
 from consensus.encoding import Digest, decode_as, digest, encode

@@ -489,7 +489,7 @@ class AccountingChecker:
             settled.chips, settled._sessions = list(self.chips), sessions  # noqa: SLF001
             for slot, dice in zip(pending, rolls, strict=True):
                 settled._apply_dice(slot, dice)  # noqa: SLF001
-            cases.append(tuple(map(sub, settled._closing_stacks(), self.bought_in)))  # noqa: SLF001
+            cases.append(tuple(map(sub, settled._closing_stacks(), self.bought_in, strict=False)))  # noqa: SLF001
         return [*cases, tuple(map(min, zip(*cases, strict=True)))]
 
     def _has_pending_roll(self) -> bool:

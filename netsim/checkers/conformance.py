@@ -46,9 +46,9 @@ class Block:
 
     view: int
     hash: bytes
-    parent: "Block | None" = None
+    parent: Block | None = None
     flags: int = BlockFlag.PLAIN
-    children: list["Block"] = field(default_factory=list)
+    children: list[Block] = field(default_factory=list)
 
 
 Subject: TypeAlias = Block | int

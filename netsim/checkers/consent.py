@@ -1,9 +1,9 @@
 """Check that a node plays only at tables to which its player has agreed (PROTOCOL 15.4, 15.5)."""
 
 from collections.abc import Collection, Sequence
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from netsim.checkers.invariants import InvariantViolationError
 from node.replica.genesis import Descriptor

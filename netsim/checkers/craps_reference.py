@@ -6,9 +6,7 @@ three bets named Next, Yes and No. It covers all other bets.
 
 from collections.abc import Collection, Mapping, Sequence
 from itertools import product
-from typing import ClassVar
-
-from typing_extensions import override
+from typing import ClassVar, override
 
 from netsim.checkers.game_reference import LOSES, PUSHES, STAYS, GameReference, Resolution
 from node.game.craps.params import CrapsParams

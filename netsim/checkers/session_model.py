@@ -71,7 +71,7 @@ class SessionModel:
     removed: list[int] = field(default_factory=list)
     """Players removed from the table, who keep their seat until the requested roll is paid."""
 
-    def copy(self) -> "SessionModel":
+    def copy(self) -> SessionModel:
         """Return a copy that shares nothing mutable. `deepcopy` is too slow for every block."""
         other = SessionModel(*(copy(getattr(self, each.name)) for each in fields(self)))
         for player, bets in self.seats.items():

@@ -2,9 +2,7 @@
 
 from collections.abc import Mapping, Sequence
 from itertools import combinations, product
-from typing import ClassVar
-
-from typing_extensions import override
+from typing import ClassVar, override
 
 from netsim.checkers.game_reference import LOSES, GameReference, Resolution
 from node.game.options import StakeLimits

@@ -2,8 +2,7 @@
 
 import random
 from collections.abc import Mapping, Sequence
-
-from typing_extensions import override
+from typing import override
 
 from netsim.checkers.references import reference_in_hand
 from netsim.scenario.schema import ScriptedOperation, WorkloadSection

@@ -58,7 +58,7 @@ class Publication(msgspec.Struct, frozen=True):
 class SimulatedSession:
     """One connection to a simulated broker. Implements `BrokerSession`."""
 
-    def __init__(self, broker: "SimulatedBroker", host: int) -> None:
+    def __init__(self, broker: SimulatedBroker, host: int) -> None:
         """Create the connection of `host`, without subscriptions."""
         self.host = host
         self.topics: list[str] = []

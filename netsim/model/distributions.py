@@ -6,8 +6,7 @@ All values are integer microseconds. The caller always supplies the random gener
 import random
 import re
 from collections.abc import Callable
-
-from typing_extensions import override
+from typing import override
 
 US_PER_MS = 1_000
 US_PER_S = 1_000_000
@@ -146,7 +145,7 @@ class Window(_Time):
         self.first_us, self.last_us = first_us, last_us
 
     @classmethod
-    def parse(cls, text: str) -> "Window":
+    def parse(cls, text: str) -> Window:
         """Parse `10s` or `5s..20s`. Raises `ValueError` for a malformed or reversed range."""
         first, dots, last = text.partition("..")
         first_us = parse_duration(first)

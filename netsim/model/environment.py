@@ -7,7 +7,6 @@ import secrets
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
-from typing import TypeVar
 from unittest.mock import patch
 
 import trio
@@ -34,8 +33,6 @@ VARIABLES = {
     "LANGUAGE": "C",  # Click reads it for a server's command line.
 }
 """The simulated environment. Reading any other variable is nondeterministic."""
-
-Result = TypeVar("Result")
 
 
 @contextmanager
@@ -99,7 +96,7 @@ def _silent_nodes() -> Iterator[None]:
         yield
 
 
-async def _run_as_worker(
+async def _run_as_worker[Result](
     function: Callable[..., Result], *args: object, **_options: object
 ) -> Result:
     await trio.lowlevel.checkpoint_if_cancelled()

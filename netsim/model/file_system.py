@@ -13,10 +13,8 @@ from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Literal, TypeAlias
+from typing import Any, Literal, TypeAlias, override
 from unittest.mock import patch
-
-from typing_extensions import override
 
 from node import system
 from node.recording.log_setup import LOG_FILE

@@ -234,7 +234,7 @@ class Disk:
         self._replace_records(self.records[: len(self.records) - lost])
         return lost
 
-    def copy(self, count: int) -> "Disk":
+    def copy(self, count: int) -> Disk:
         """Return a new disk that holds the first `count` records, as a backup would."""
         backup = Disk()
         backup._replace_records(self.records[:count])
@@ -251,7 +251,7 @@ class Disk:
         self.watermark = watermark
         return lost
 
-    def restore(self, backup: "Disk") -> None:
+    def restore(self, backup: Disk) -> None:
         """Replace the contents of this disk with those of `backup`."""
         self.is_corrupt = False
         self.is_copy = True

@@ -13,12 +13,11 @@ import itertools
 import math
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import cast
+from typing import cast, override
 
 import trio
 from trio._core._run import GLOBAL_RUN_CONTEXT
 from trio.testing import MockClock
-from typing_extensions import override
 
 from netsim.model.distributions import US_PER_S
 from netsim.model.host import HostClock

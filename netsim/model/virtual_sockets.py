@@ -28,11 +28,10 @@ from contextvars import ContextVar
 from functools import partial
 from hashlib import blake2b
 from itertools import count
-from typing import Literal, Self
+from typing import Literal, Self, override
 from unittest.mock import patch
 
 import trio
-from typing_extensions import override
 
 from netsim.model.distributions import US_PER_S
 from netsim.model.nat import NatKind, NatModel
@@ -126,7 +125,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
         return None if (host := host_at(address)) in self.moved else host
 
     @override
-    def socket(self, family: int = 0, type: int = 0, proto: int = 0) -> "VirtualSocket":
+    def socket(self, family: int = 0, type: int = 0, proto: int = 0) -> VirtualSocket:
         """Create a TCP socket on the host of the current task. Hosts have no IPv6."""
         if family == real.AF_INET6:
             raise OSError(errno.EAFNOSUPPORT, "this simulated network does not carry IPv6")
@@ -148,7 +147,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
                 await self._scheduled.wait()
 
     def send_segment(
-        self, a: int, b: int, stream: "VirtualSocket", data: bytes, arrive: Callable[[bytes], None]
+        self, a: int, b: int, stream: VirtualSocket, data: bytes, arrive: Callable[[bytes], None]
     ) -> None:
         """Send a segment from host `a` to host `b`, after any waiting segments of its stream."""
         if a in self.unplugged or b in self.unplugged or stream._has_lost_address:
@@ -223,7 +222,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
             for flow in [flow for flow in self._waiting_segments if flow[:2] == (a, b)]:
                 self._release(flow)
 
-    def _release(self, flow: tuple[int, int, "VirtualSocket"]) -> None:
+    def _release(self, flow: tuple[int, int, VirtualSocket]) -> None:
         for resend in self._waiting_segments.pop(flow, []):
             resend()
 
@@ -357,7 +356,7 @@ class VirtualSocket(trio.socket.SocketType):
             await self._changed.wait()
 
     @override
-    async def accept(self) -> tuple["VirtualSocket", object]:
+    async def accept(self) -> tuple[VirtualSocket, object]:
         """Wait for an incoming connection, which may have been reset since. It has no address."""
         await self._wait_until(lambda: bool(self._accept_queue))
         return self._accept_queue.popleft(), None

@@ -114,7 +114,7 @@ class Patcher:
 def _evaluate_annotations(module: ModuleType) -> None:
     """Fix the limits of a module's records, which would otherwise keep a patched constant.
 
-    Since Python 3.14, a class evaluates its annotations on first use, and then caches them.
+    A class evaluates its annotations on first use, and then caches them.
     """
     for value in vars(module).values():
         if isinstance(value, type) and issubclass(value, msgspec.Struct):

@@ -269,7 +269,7 @@ def current_commit() -> str:
             timeout=5,
             check=True,
         )
-    except (OSError, subprocess.SubprocessError):
+    except OSError, subprocess.SubprocessError:
         return "-"
     return process.stdout.strip()
 

@@ -290,7 +290,7 @@ class _SeedWorker(Worker):
     """A sweep's worker process. It either runs new seeds, or repeats seeds to check determinism."""
 
     _numbers = itertools.count(step=2)
-    _idle: ClassVar[list["_SeedWorker"]] = []
+    _idle: ClassVar[list[_SeedWorker]] = []
     _idle_lock = threading.Lock()
 
     def __init__(self, request: bytes, *, is_rerun: bool) -> None:
@@ -301,7 +301,7 @@ class _SeedWorker(Worker):
         super().__init__(_WORKER_CODE, next(self._numbers) + is_rerun, request, self._responses)
 
     @classmethod
-    def acquire(cls, request: bytes, *, is_rerun: bool) -> "_SeedWorker":
+    def acquire(cls, request: bytes, *, is_rerun: bool) -> _SeedWorker:
         """Return an idle worker with the same `request` and `is_rerun`, or start a new one.
 
         `request` holds the run settings. Idle workers with other settings are stopped.

@@ -4,8 +4,7 @@ import re
 from hashlib import blake2b
 from os import PathLike
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from node.errors import OperatorError
 from node.text_input import read_text

@@ -113,7 +113,7 @@ def _decode_scenario(scenario_field: str) -> Scenario:
                     f"the scenario in the token is damaged or exceeds {SCENARIO_CHARS_MAX:,} bytes"
                 )
             return parse_scenario(text.decode(), "token")
-    except (binascii.Error, zlib.error, UnicodeDecodeError):
+    except binascii.Error, zlib.error, UnicodeDecodeError:
         raise TokenError("the scenario in the token is damaged") from None
     except ScenarioError as error:
         raise TokenError(f"the scenario in the token is invalid: {error}") from None

@@ -7,7 +7,7 @@ depend on the draws for another.
 import random
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import TypeVar, get_args
+from typing import get_args
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -51,9 +51,6 @@ Swarm testing decides at random which fault kinds to omit from a run. For each k
 uses a separate generator, seeded from the run's seed and the label. Adding one of these kinds to a
 scenario therefore does not change what a seed draws for the other kinds.
 """
-
-Item = TypeVar("Item")
-Kind = TypeVar("Kind", bound=s.Fault)
 
 
 class FaultRequest(msgspec.Struct, frozen=True):
@@ -338,7 +335,7 @@ def _constant(length_us: int) -> DurationDistribution:
     return DurationDistribution(str(Duration(length_us - length_us % 1_000)))
 
 
-def _part_of(fault: Kind, offset_us: int, length_us: int) -> Kind:
+def _part_of[Kind: s.Fault](fault: Kind, offset_us: int, length_us: int) -> Kind:
     """Return a copy of a resolved fault that starts `offset_us` later and lasts `length_us`."""
     fault = replace(fault, duration=_constant(length_us))
     if fault.on:
@@ -347,7 +344,9 @@ def _part_of(fault: Kind, offset_us: int, length_us: int) -> Kind:
     return replace(fault, at=Window(start_us, start_us))
 
 
-def _draw_items(amount: object, items: Sequence[Item], rng: random.Random) -> tuple[Item, ...]:
+def _draw_items[Item](
+    amount: object, items: Sequence[Item], rng: random.Random
+) -> tuple[Item, ...]:
     """Draw one of `items` if `amount` is "one", and otherwise a nonempty subset of random size."""
     count = 1 if amount == "one" else rng.randint(1, max(len(items), 1))
     chosen = rng.sample(items, min(count, len(items)))

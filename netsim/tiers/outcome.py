@@ -22,7 +22,7 @@ INTERRUPTIONS = (KeyboardInterrupt, BdbQuit)
 
 
 def is_interruption(error: BaseException) -> bool:
-    """Return True if the tester has stopped the run. Since Python 3.14, pdb quits by `sys.exit`."""
+    """Return True if the tester has stopped the run. The debugger quits by `sys.exit`."""
     if isinstance(error, SystemExit):
         frames = traceback.walk_tb(error.__traceback__)
         return any(frame.f_globals.get("__name__") == "pdb" for frame, _ in frames)

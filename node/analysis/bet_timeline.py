@@ -65,7 +65,7 @@ def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> list[str]:
     ]
 
 
-def _follow_bet(source: Recording, bet_id: BetId) -> "_BetTimeline | None":
+def _follow_bet(source: Recording, bet_id: BetId) -> _BetTimeline | None:
     """Replay a recording until the bet is decided. Return None if it lacks the bet's block."""
     timeline = _BetTimeline(source, bet_id)
     timeline.follow()

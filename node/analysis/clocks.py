@@ -87,7 +87,7 @@ class RunClock(msgspec.Struct, frozen=True):
             entry, wall_ms=self.correct(clock.read(entry.mono_ms, entry.wall_ms))
         )
 
-    def continued(self) -> "RunClock":
+    def continued(self) -> RunClock:
         """Return the clock to use for this node's next run, if that run measured no peer's clock.
 
         It assumes that the wall clock is still wrong by as much as at the end of this run.
@@ -233,7 +233,9 @@ def _map_times(value: Any, hint: Any, convert: Callable[[int], int]) -> Any:  # 
         case list() | tuple():
             is_uniform = isinstance(value, list) or arguments[-1:] == (...,)
             item_hints = arguments[:1] * len(value) if is_uniform else arguments
-            return type(value)(map(_map_times, value, item_hints, [convert] * len(value)))
+            return type(value)(
+                map(_map_times, value, item_hints, [convert] * len(value), strict=False)
+            )
         case dict():
             return type(value)(
                 {key: _map_times(item, arguments[-1], convert) for key, item in value.items()}

@@ -244,7 +244,7 @@ def _was_cut_off(table: Table, leader: int, turn: _Turn) -> bool:
     )
 
 
-def _judge(witnesses: Mapping[int, "_Witness"]) -> _Turn:
+def _judge(witnesses: Mapping[int, _Witness]) -> _Turn:
     """Decide whether the leader of one view misbehaved, from what the other nodes recorded.
 
     `witnesses` holds the observations of those nodes, by slot. The leader has misbehaved if the

@@ -2,18 +2,17 @@
 
 from bisect import bisect_right
 from collections.abc import Callable, Iterable, Iterator, Sequence
-from typing import TypeAlias, TypeVar
+from typing import TypeAlias
 
 Period: TypeAlias = tuple[int, int]
 """A start and an end in Unix milliseconds."""
-_Item = TypeVar("_Item")
 
 
-def split_where(
-    items: Iterable[_Item], is_new: Callable[[list[_Item], _Item], bool]
-) -> list[list[_Item]]:
+def split_where[Item](
+    items: Iterable[Item], is_new: Callable[[list[Item], Item], bool]
+) -> list[list[Item]]:
     """Split items into groups. `is_new(group, item)` is True if `item` starts the next group."""
-    groups: list[list[_Item]] = []
+    groups: list[list[Item]] = []
     for item in items:
         if not groups or is_new(groups[-1], item):
             groups.append([])
@@ -21,11 +20,11 @@ def split_where(
     return groups
 
 
-def group_overlapping(
-    items: Iterable[_Item], period_of: Callable[[_Item], Period]
-) -> list[list[_Item]]:
+def group_overlapping[Item](
+    items: Iterable[Item], period_of: Callable[[Item], Period]
+) -> list[list[Item]]:
     """Group the items whose periods overlap, directly or through others, in order of time."""
-    groups: list[list[_Item]] = []
+    groups: list[list[Item]] = []
     group_end_ms = 0
     for item in sorted(items, key=period_of):
         start_ms, end_ms = period_of(item)

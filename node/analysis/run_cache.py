@@ -95,7 +95,7 @@ def read_reports(segment: RingSegment) -> list[RunReport] | None:
     try:
         (entry,) = msgspec.msgpack.decode(segment.content(), type=tuple[RunReportEntry])
         reports = msgspec.msgpack.decode(entry.reports, type=list[RunReport])
-    except (msgspec.DecodeError, RecursionError):  # From another version, or forged.
+    except msgspec.DecodeError, RecursionError:  # From another version, or forged.
         return None
     return reports if all(is_valid_report(each.report) for each in reports) else None
 
@@ -110,7 +110,7 @@ def runs_of(files: Sequence[Path]) -> list[RecordedRun]:
 
 def map_runs_cached(
     result_name: str, compute: Callable[[RecordedRun], bytes], runs: Sequence[RecordedRun]
-) -> Generator[bytes, None, None]:
+) -> Generator[bytes]:
     """Yield `compute(run)` for each run, using cached results where they exist.
 
     Exhaust or close the generator. Only then does it stop its workers and trim the cache.

@@ -145,7 +145,7 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
         """The member slots that the node had, with None for the time before it was admitted."""
         return {each.report.me for run in self._runs for each in run.reports.run_reports}
 
-    def replay(self, until_ms: int = TIME_MS_MAX) -> Iterator["ReplayItem"]:
+    def replay(self, until_ms: int = TIME_MS_MAX) -> Iterator[ReplayItem]:
         """Replay the recording up to `until_ms`, and yield each step of the replay.
 
         `until_ms` and each item's `entry.wall_ms` are times on the common timeline of all nodes'

@@ -49,7 +49,7 @@ class _ObservedStall(msgspec.Struct, frozen=True):
     def period(self) -> Period:
         return self.stall.since_ms, self.stall.until_ms or self.report.runs[-1].until_ms
 
-    def overlap_ms(self, other: "_ObservedStall") -> int:
+    def overlap_ms(self, other: _ObservedStall) -> int:
         """Return how long two stalls overlap; negative for the gap between them."""
         return min(self.period[1], other.period[1]) - max(self.period[0], other.period[0])
 

@@ -9,7 +9,7 @@ from collections import defaultdict
 from contextlib import suppress
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple, TypeAlias
 
 from consensus.crypto.signing import SIGNATURE_BYTES, Domain, parse_envelope
 from consensus.encoding import DecodeError, decode_as
@@ -39,7 +39,6 @@ The offset is estimated again for each such period. The clocks of two computers 
 ViewId: TypeAlias = tuple[int, int]
 """An epoch and a view in it."""
 
-_NoteT = TypeVar("_NoteT", bound=Note)
 _VOTE = int(FrameType.VOTE)
 _LINK_KINDS = frozenset({InputKind.PEER_UP, InputKind.PEER_DOWN})
 _BLOCK_TYPES = frozenset({int(FrameType.DRAFT), int(FrameType.PROPOSAL)})
@@ -125,7 +124,7 @@ class Traffic:
     cuts: list[tuple[int, str]] = field(default_factory=list)
     empty_starts_ms: list[int] = field(default_factory=list)
 
-    def notes_of(self, kind: type[_NoteT]) -> list[tuple[int, _NoteT]]:
+    def notes_of[NoteT: Note](self, kind: type[NoteT]) -> list[tuple[int, NoteT]]:
         """Return the notes of one type, with their times."""
         return [(ms, note) for ms, note in self.notes if isinstance(note, kind)]
 

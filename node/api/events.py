@@ -2,10 +2,9 @@
 
 from collections import deque
 from collections.abc import AsyncIterator, Iterator
-from typing import TypeAlias
+from typing import TypeAlias, override
 
 import msgspec
-from typing_extensions import override
 
 from node.api.watcher import TableWatcher
 from node.game.operations import bets_of

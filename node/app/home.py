@@ -187,7 +187,7 @@ class Home(OwnerPage):
             with suppress(OperatorError):
                 update_app_settings(self._data_dir, is_playing=True, used_ms=wall_clock_ms())
 
-    async def _open_guests(self, guests: GuestServer, task_status: "trio.TaskStatus[None]") -> None:
+    async def _open_guests(self, guests: GuestServer, task_status: trio.TaskStatus[None]) -> None:
         """Open the server for phones, or warn. With `--public-url`, go on until it is open."""
 
         async def try_to_open() -> bool:

@@ -72,7 +72,7 @@ class Monitor:
             node, lacks_guest_server=self._wants_phones and not (is_listening or is_excused)
         )
 
-    async def _respond(self, request: "HttpRequest") -> "Response":
+    async def _respond(self, request: HttpRequest) -> Response:
         from node.web.http.server import WRONG_HOST, Response, has_own_host
 
         await trio.lowlevel.checkpoint()

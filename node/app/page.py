@@ -102,7 +102,7 @@ class NodePages:
 class Owner(Visitor, frozen=True, kw_only=True):
     """The player who runs the node, as a caller of the page's server."""
 
-    page: "OwnerPage"
+    page: OwnerPage
 
 
 class OwnerPage:

@@ -213,7 +213,7 @@ async def _start_servers(
 
 
 async def _invite_guests(
-    pages: "NodePages", task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED
+    pages: NodePages, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Admit guests, and print their link now and whenever it changes."""
     print_guest_link(link := await pages.invite_guests())
@@ -228,7 +228,7 @@ async def _invite_guests(
                     print_guest_link(link := pages.guest_link)
 
 
-async def _check_until_it_works(pages: "NodePages") -> None:
+async def _check_until_it_works(pages: NodePages) -> None:
     """Repeat the check of the public address, if there is one, and print each new result.
 
     At boot, the network, the name and the proxy's certificate may all come later than the node.
@@ -271,7 +271,7 @@ async def run_app(
     log_level: int = logging.INFO,
     port: int = 0,
     opens_browser: bool = True,
-    demo: "tuple[DemoPlan, bool] | None" = None,
+    demo: tuple[DemoPlan, bool] | None = None,
 ) -> None:
     """Run the app until it is quit or stopped, or show the page of the node that already runs.
 
@@ -350,7 +350,7 @@ async def _ask_for_link(data_dir: DataDir) -> str:
     raise OperatorError(f"another command is using {data_dir.root}: wait until it has ended")
 
 
-async def _play_demo(pages: "NodePages", *, guests: bool, has_quit: trio.Event) -> None:
+async def _play_demo(pages: NodePages, *, guests: bool, has_quit: trio.Event) -> None:
     async with keyboard() as read, trio.open_nursery() as nursery:
         with suppress(NoTableError):  # The player has left the table on the page.
             if guests:
@@ -396,7 +396,7 @@ async def _play_remotely(client: ControlClient, read: Keyboard, quit_texts: Quit
     return has_quit
 
 
-async def _print_remote_notices(node: NodeAccess, task_status: "trio.TaskStatus[None]") -> None:
+async def _print_remote_notices(node: NodeAccess, task_status: trio.TaskStatus[None]) -> None:
     async with node.watch(Notice) as events:
         tell("\n".join(await node.call(GetWarnings())))
         task_status.started()

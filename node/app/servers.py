@@ -49,7 +49,7 @@ class Servers:
         await self._nursery.start(serve_control, self._node.data_dir.root, ROUTES, caller)
 
     @cached_property
-    def page(self) -> "OwnerPage":
+    def page(self) -> OwnerPage:
         """The node's web page. The first access creates it, and starts the task that updates it."""
         # Imported here so that a node without a page starts faster.
         from node.app import requests
@@ -62,11 +62,11 @@ class Servers:
         return page
 
     @property
-    def guests(self) -> "GuestServer | None":
+    def guests(self) -> GuestServer | None:
         """The server for phones, or None if there is none. Unlike `page`, this starts nothing."""
         return self.page.shown.guests.value if "page" in vars(self) else None
 
-    async def start_home(self, *, resumes: bool) -> "Home":
+    async def start_home(self, *, resumes: bool) -> Home:
         """Start the app on a node that has a Home, but neither its page's server nor its socket.
 
         With `resumes`, the app returns to the game that was open when it stopped.

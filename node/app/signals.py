@@ -5,7 +5,6 @@ import signal
 import sys
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import ExitStack, contextmanager
-from typing import TypeVar
 
 import click
 import trio
@@ -14,8 +13,6 @@ from node.clock import RunningClock
 from node.errors import unwrap_operator_error
 from node.output import queued_output
 from node.system import STOP_SIGNAL_NAMES, on_sighup
-
-T = TypeVar("T")
 
 _READ_BYTES = 4096
 
@@ -30,7 +27,7 @@ def command_output() -> Iterator[None]:
         yield
 
 
-def run_until_ended(main: Callable[[], Awaitable[T]], *, exit_on_eof: bool = False) -> T | None:
+def run_until_ended[T](main: Callable[[], Awaitable[T]], *, exit_on_eof: bool = False) -> T | None:
     """Run `main` under trio until it returns or the process is asked to stop.
 
     Timeouts inside `main` do not count time during which the process was suspended. Printing
@@ -52,7 +49,7 @@ def run_until_ended(main: Callable[[], Awaitable[T]], *, exit_on_eof: bool = Fal
         return trio.run(_run, main, exit_on_eof, clock=RunningClock())
 
 
-async def _run(main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
+async def _run[T](main: Callable[[], Awaitable[T]], exit_on_eof: bool) -> T | None:
     interrupted = False
     result: T | None = None
 

@@ -2,10 +2,9 @@
 
 import os
 import sys
-from typing import Any
+from typing import Any, override
 
 import click
-from typing_extensions import override
 
 from node.system import is_broken_pipe
 

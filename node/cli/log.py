@@ -9,10 +9,10 @@ from contextlib import contextmanager, nullcontext
 from functools import cached_property, wraps
 from itertools import product
 from pathlib import Path
+from typing import override
 
 import click
 import msgspec
-from typing_extensions import override
 
 from consensus.encoding import DecodeError
 from node.analysis.bet_timeline import explain_bet

@@ -13,9 +13,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import ExitStack
 from functools import partial
 from importlib import import_module
+from typing import override
 
 import click
-from typing_extensions import override
 
 from node import __version__
 from node.cli.broken_pipe import BrokenPipeGroup
@@ -150,7 +150,7 @@ def run_command(arguments: Sequence[str]) -> int:
         except click.exceptions.NoArgsIsHelpError as error:
             click.echo(error.format_message(), err=True)
             return error.exit_code
-        except (click.Abort, KeyboardInterrupt):
+        except click.Abort, KeyboardInterrupt:
             click.echo(err=True)
             return EXIT_INTERRUPTED
         except Exception as error:

@@ -6,12 +6,11 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from functools import partial, wraps
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any, override
 
 import click
 import msgspec
 import trio
-from typing_extensions import override
 
 from node import system
 from node.errors import OperatorError, unwrap_operator_error
@@ -32,8 +31,6 @@ from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
 DEFAULT_DATA_DIR = system.user_directory("data")
-
-R = TypeVar("R")
 
 
 class WholeNumber(click.IntRange):
@@ -103,7 +100,7 @@ def input_validation() -> Iterator[None]:
         raise click.UsageError(error.terminal_text) from None
 
 
-def public_options(command: Callable[..., R]) -> Callable[..., R]:
+def public_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options of `PublicOptions` to a command, collected in the parameter `proxied`."""
 
     @click.option(
@@ -125,7 +122,7 @@ def public_options(command: Callable[..., R]) -> Callable[..., R]:
     return with_public
 
 
-def internet_options(command: Callable[..., R]) -> Callable[..., R]:
+def internet_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options of `InternetOptions` to a command, collected in the parameter `internet`."""
 
     @click.option(

@@ -5,10 +5,9 @@ import math
 from collections.abc import Callable
 from contextlib import ExitStack
 from functools import wraps
-from typing import TypeVar
+from typing import override
 
 import click
-from typing_extensions import override
 
 from node.app.run import RunOptions
 from node.app.table_services import BotOptions
@@ -24,7 +23,6 @@ from node.recording.stderr_log import logging_to_stderr
 from node.storage.internet import InternetOptions
 from transport.base import Address, parse_address
 
-R = TypeVar("R")
 _STRATEGY_NAMES = tuple(
     dict.fromkeys(name for strategies in STRATEGIES.values() for name in strategies)
 )
@@ -64,7 +62,7 @@ class NodeCommand(click.Command):
                 formatter.write_dl(rows)
 
 
-def page_options(command: Callable[..., R]) -> Callable[..., R]:
+def page_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add `--page` and `--page-port` to a command, combined in the parameter `page_port`.
 
     `page_port` is the value of `--page-port`, 0 (any free port) if only `--page` is given, or None
@@ -115,7 +113,7 @@ def _parse_metrics_address(text: str) -> Address:
     return parse_address(f"127.0.0.1:{text}" if text.isdigit() else text)
 
 
-def monitoring_options(command: Callable[..., R]) -> Callable[..., R]:
+def monitoring_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add `--metrics`, `--log-format` and `--log-level` to a command. The level is a number."""
     metrics = click.option(
         "--metrics", type=_parse_metrics_address, metavar="ADDRESS",
@@ -154,7 +152,7 @@ def _check_bot(bot: str) -> str:
     return bot
 
 
-def _bot_options(command: Callable[..., R]) -> Callable[..., R]:
+def _bot_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options of `BotOptions` to a command, collected in the parameter `bot`."""
 
     @click.option(
@@ -191,7 +189,7 @@ def _bot_options(command: Callable[..., R]) -> Callable[..., R]:
     return with_bot
 
 
-def run_options(command: Callable[..., R]) -> Callable[..., R]:
+def run_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options of `RunOptions` to a command, collected in the parameter `options`."""
 
     @page_options

@@ -7,7 +7,6 @@ annotation.
 from collections.abc import Callable, Sequence
 from functools import wraps
 from pathlib import Path
-from typing import TypeVar
 
 import click
 from click.core import ParameterSource
@@ -19,9 +18,6 @@ from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import parse_params
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of, rules_of
-
-R = TypeVar("R")
-
 
 game_option = click.option(
     "--game", type=click.Choice(tuple(NUMBERS)), default=DEFAULT_GAME, show_default=True,
@@ -37,7 +33,7 @@ rules_option = click.option(
 """Adds `--rule` to a command, as the parameter `rules`."""
 
 
-def table_options(command: Callable[..., R]) -> Callable[..., R]:
+def table_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options of `TableArguments` to a command, collected in the parameter `table_args`."""
 
     @click.option(
@@ -75,7 +71,7 @@ def table_options(command: Callable[..., R]) -> Callable[..., R]:
     return with_table_args
 
 
-def params_options(command: Callable[..., R]) -> Callable[..., R]:
+def params_options[R](command: Callable[..., R]) -> Callable[..., R]:
     """Add the options that choose the rules to analyze, collected in `params` and `rules`.
 
     If none of `--table`, `--game` and `--rule` is given, the data directory's table is used, if it

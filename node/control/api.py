@@ -9,7 +9,7 @@ socket only carry requests. `requests.py` has examples.
 import enum
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Protocol, TypeVar
+from typing import Any, Protocol
 
 import msgspec
 
@@ -24,10 +24,6 @@ OPERATIONS_BURST = 8_192
 ERROR_CHARS_MAX = 400
 ALL_FIELDS = "*"
 """Value of `Route.body` that means that the HTTP body is a JSON object of the request's fields."""
-
-Caller_contra = TypeVar("Caller_contra", contravariant=True)
-Reply_co = TypeVar("Reply_co", covariant=True)
-RequestType = TypeVar("RequestType", bound="type[Request]")
 
 
 class Callers(enum.Flag):
@@ -67,13 +63,13 @@ class Request(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     """
 
 
-class Handled(Protocol[Caller_contra, Reply_co]):
+class Handled[CallerT, Reply](Protocol):
     """Structural type of an API request: any object with a `handle` method.
 
     It is generic in the type of the caller and in the type of the reply.
     """
 
-    async def handle(self, caller: Caller_contra) -> Reply_co:
+    async def handle(self, caller: CallerT) -> Reply:
         """Carry out the request. Raises `OperatorError` to refuse it."""
         ...
 
@@ -114,7 +110,7 @@ class Route(msgspec.Struct, frozen=True):
 class Routes(list[Route]):
     """The routes that one module declares."""
 
-    def add(
+    def add[RequestType: type[Request]](
         self,
         http: str = "",
         *,

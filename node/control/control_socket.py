@@ -12,14 +12,13 @@ from collections import deque
 from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from contextlib import aclosing, asynccontextmanager, contextmanager, suppress
 from pathlib import Path
-from typing import Annotated, Any
+from typing import Annotated, Any, override
 
 import msgspec
 import trio
-from typing_extensions import override
 
 from node.control.api import Caller, Handled, Route, decoding, reply_type
-from node.control.control import NodeAccess, R
+from node.control.control import NodeAccess
 from node.control.local_socket import connect_local, serve_local
 from node.errors import ErrorCode, NodeEndedError, NoTableError, OperatorError
 from node.runtime.events import EVENTS, Event, EventsDropped, EventSource
@@ -84,7 +83,7 @@ async def serve_control(
     data_dir: Path,
     routes: Iterable[Route],
     new_caller: Callable[[], Caller],
-    task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED,
+    task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED,
 ) -> None:
     """Serve `routes` on the control socket of a data directory, until cancelled.
 
@@ -185,7 +184,7 @@ class _ServerConnection:
             with trio.fail_after(WRITE_TIMEOUT_SECONDS):
                 async with self._write_lock:
                     await self._stream.send_all(line)
-        except (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError):
+        except trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError:
             await trio.aclose_forcefully(self._stream)  # This also ends the reader task.
 
 
@@ -221,7 +220,7 @@ class LineReader:
         return line
 
 
-async def open_control(data_dir: Path) -> "ControlClient":
+async def open_control(data_dir: Path) -> ControlClient:
     """Connect to the node that runs in a data directory. Use the result with `async with`.
 
     Raises:
@@ -230,7 +229,7 @@ async def open_control(data_dir: Path) -> "ControlClient":
     return ControlClient(data_dir, await _connect(data_dir))
 
 
-async def query_node(data_dir: Path, request: Handled[Any, R]) -> R | None:
+async def query_node[R](data_dir: Path, request: Handled[Any, R]) -> R | None:
     """Return the reply of the running node, or None if none runs or it refuses the request.
 
     Raises:
@@ -245,11 +244,11 @@ async def query_node(data_dir: Path, request: Handled[Any, R]) -> R | None:
         return None
 
 
-async def _connect(data_dir: Path) -> "_ClientConnection":
+async def _connect(data_dir: Path) -> _ClientConnection:
     path = data_dir / SOCKET_FILE
     try:
         return _ClientConnection(await connect_local(path))
-    except (FileNotFoundError, ConnectionRefusedError):
+    except FileNotFoundError, ConnectionRefusedError:
         raise OperatorError(
             f"no node is running in {data_dir}: start one with `host`, `join` or `run`"
         ) from None
@@ -264,7 +263,7 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
     side is suspended for so long that the other side times out.
     """
 
-    def __init__(self, data_dir: Path, connection: "_ClientConnection") -> None:
+    def __init__(self, data_dir: Path, connection: _ClientConnection) -> None:
         """Wrap an open connection. Use `open_control` instead of calling this directly."""
         self._data_dir = data_dir
         self._connection = connection
@@ -277,7 +276,7 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
         await self._connection.aclose()
 
     @override
-    async def call(self, request: Handled[Any, R]) -> R:
+    async def call[R](self, request: Handled[Any, R]) -> R:
         """Send a request and return its reply.
 
         After a disconnect, only a request whose name starts with `Get` is sent again. Any other may
@@ -309,7 +308,7 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
             raise NoAnswerError(self._data_dir)
         self._has_answer = True
 
-    async def _replace_connection(self, lost_connection: "_ClientConnection") -> None:
+    async def _replace_connection(self, lost_connection: _ClientConnection) -> None:
         async with self._reconnect_lock:
             if self._connection is lost_connection:
                 await lost_connection.aclose()
@@ -326,7 +325,7 @@ class ControlClient(NodeAccess, trio.abc.AsyncResource):
             yield source
 
 
-async def _reconnect(data_dir: Path) -> "_ClientConnection":
+async def _reconnect(data_dir: Path) -> _ClientConnection:
     """Connect again after a disconnect. Raises `NodeEndedError` if that fails."""
     try:
         return await _connect(data_dir)
@@ -410,7 +409,7 @@ class _ClientConnection:
             except trio.Cancelled:
                 del self._replies[request_id]
                 raise
-            except (OSError, trio.ClosedResourceError):
+            except OSError, trio.ClosedResourceError:
                 pass  # The next read detects the closed connection.
         return request_id
 

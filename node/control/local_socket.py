@@ -56,7 +56,7 @@ Handler = Callable[[trio.SocketStream], Awaitable[None]]
 
 
 async def serve_local(
-    path: Path, handler: Handler, task_status: "trio.TaskStatus[None]" = trio.TASK_STATUS_IGNORED
+    path: Path, handler: Handler, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
 ) -> None:
     """Run `handler` for each connection of the owner until cancelled, then delete `path`.
 

@@ -64,7 +64,7 @@ class GameClock(Record, frozen=True):
             return self.hands >= params.hands
         return self.is_up(params) and (not self.last_hands or self.left_ms(params) <= -OVERTIME_MS)
 
-    def after_hand(self, slot: int, params: GameParams) -> "GameClock":
+    def after_hand(self, slot: int, params: GameParams) -> GameClock:
         """Return the clock after a roll has ended the hand in session `slot`."""
         if params.hands:
             return replace(self, hands=self.hands + 1)

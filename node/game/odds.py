@@ -12,7 +12,7 @@ order.
 from collections.abc import Callable, Generator, Hashable, Iterator, Mapping, Sequence
 from fractions import Fraction
 from math import isqrt
-from typing import NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple, TypeAlias
 
 import msgspec
 
@@ -44,9 +44,7 @@ of every odds bet is below this number.
 
 Wager: TypeAlias = tuple[BetKey, int]
 """A bet and its stake in chips."""
-_Vertex = TypeVar("_Vertex", bound=Hashable)
-_Result = TypeVar("_Result")
-Steps: TypeAlias = Generator[None, None, _Result]
+type Steps[Result] = Generator[None, None, Result]
 """A computation that yields after each short piece of work, and then returns its result."""
 
 
@@ -231,12 +229,12 @@ def entry_statistics_in_steps(
     return (yield from _chain_statistics(transitions, chain.total_weight))
 
 
-def _finish(steps: Steps[_Result]) -> _Result:
+def _finish[Result](steps: Steps[Result]) -> Result:
     try:
         while True:
             next(steps)
     except StopIteration as end:
-        result: _Result = end.value
+        result: Result = end.value
         return result
 
 
@@ -448,15 +446,17 @@ def eliminate(rows: list[list[Fraction]]) -> None:
                 ]
 
 
-def components_of(transitions: Mapping[_Vertex, Mapping[_Vertex, int]]) -> list[list[_Vertex]]:
+def components_of[Vertex: Hashable](
+    transitions: Mapping[Vertex, Mapping[Vertex, int]],
+) -> list[list[Vertex]]:
     """Return the strongly connected components in reverse topological order (Tarjan)."""
-    order: dict[_Vertex, int] = {}
-    low: dict[_Vertex, int] = {}  # Only for the vertices on `path`.
-    path: list[_Vertex] = []
-    components: list[list[_Vertex]] = []
-    call_stack: list[tuple[_Vertex, Iterator[_Vertex]]] = []
+    order: dict[Vertex, int] = {}
+    low: dict[Vertex, int] = {}  # Only for the vertices on `path`.
+    path: list[Vertex] = []
+    components: list[list[Vertex]] = []
+    call_stack: list[tuple[Vertex, Iterator[Vertex]]] = []
 
-    def visit(vertex: _Vertex) -> None:
+    def visit(vertex: Vertex) -> None:
         order[vertex] = low[vertex] = len(order)
         path.append(vertex)
         call_stack.append((vertex, iter(transitions[vertex])))

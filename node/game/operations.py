@@ -1,14 +1,13 @@
 """Wire format of the game operations that a player can submit (PROTOCOL 11)."""
 
 from collections.abc import Sequence
-from typing import Annotated, TypeAlias, TypeVar
+from typing import Annotated, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
 
 from consensus.encoding import Record
 
-_AnyRecord = TypeVar("_AnyRecord", bound=Record)
 Session = Annotated[int, msgspec.Meta(ge=0, le=1023)]
 BetKind = Annotated[int, msgspec.Meta(ge=0, le=255)]
 Amount = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
@@ -180,7 +179,7 @@ def total_weight(operations: Sequence[object]) -> int:
     return sum(map(weight, operations))
 
 
-def for_roll(operation: _AnyRecord, roll: int) -> _AnyRecord:
+def for_roll[AnyRecord: Record](operation: AnyRecord, roll: int) -> AnyRecord:
     """Return a copy of an operation that is valid only for roll number `roll`.
 
     An operation without a `roll` field is returned unchanged. See `RollNumber`.

@@ -7,7 +7,7 @@ table has exactly one encoding.
 
 import re
 from collections.abc import Callable, Mapping, Sequence
-from typing import Annotated, Any, NamedTuple, TypeVar, get_args, get_type_hints
+from typing import Annotated, Any, NamedTuple, get_args, get_type_hints
 
 import msgspec
 
@@ -18,8 +18,6 @@ Bit = Annotated[int, msgspec.Meta(ge=0, le=1)]
 Pay = Annotated[int, msgspec.Meta(ge=0, le=1_000)]
 """A payout to 1: the chips of profit per chip staked."""
 Chips = Annotated[int, msgspec.Meta(ge=0, le=2**53 - 1)]
-
-P = TypeVar("P", bound=Record)
 
 
 class RuleHelp(NamedTuple):
@@ -113,7 +111,7 @@ def format_field_error(error: str, names: Sequence[str], values: Sequence[object
     return f"{names[index]} = {value_text}: {reason}"
 
 
-def parse_options(kind: type[P], game: str, overrides: Mapping[str, object]) -> P | str:
+def parse_options[P: Record](kind: type[P], game: str, overrides: Mapping[str, object]) -> P | str:
     """Build a game's options as a record of type `kind`, or return an error message.
 
     `overrides` maps option names to values, and all other options get their defaults. `game` is the
@@ -130,7 +128,7 @@ def parse_options(kind: type[P], game: str, overrides: Mapping[str, object]) -> 
         return f"options of {game}: {format_field_error(str(error), names, values)}"
 
 
-def load_options(kind: type[P], game: str, data: bytes) -> P | str:
+def load_options[P: Record](kind: type[P], game: str, data: bytes) -> P | str:
     """Decode an options record, or return an error message. Empty bytes mean the defaults."""
     if not data:
         return kind()

@@ -63,7 +63,7 @@ class SeatSets(msgspec.Struct, gc=False):
         """The seated players who are not sitting out."""
         return self.seated & ~self.sitting_out
 
-    def copy(self) -> "SeatSets":
+    def copy(self) -> SeatSets:
         """Return an independent copy."""
         return replace(self, by_last_ms=self.by_last_ms.copy(), times_ms=self.times_ms.copy())
 

@@ -19,7 +19,7 @@ Timers use block time, and run only while the session `needs_roll` and the table
 
 import enum
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from typing import TypeAlias
+from typing import Any, TypeAlias
 
 import msgspec
 from msgspec.structs import asdict, replace
@@ -102,7 +102,7 @@ class GuardContext(msgspec.Struct, frozen=True, gc=False):
     `seat` is the seat that caused the event, or NOBODY.
     """
 
-    session: "GameSession"
+    session: GameSession
     seat: int
     time_ms: int
     can_close: bool
@@ -275,7 +275,7 @@ class GameSession(msgspec.Struct, gc=False):
     @classmethod
     def create(
         cls, rules: GameRules, game: int, serial: int, creator: int, time_ms: int
-    ) -> "GameSession":
+    ) -> GameSession:
         """Create a new session with no seated players."""
         return cls(
             rules,
@@ -286,7 +286,7 @@ class GameSession(msgspec.Struct, gc=False):
             idle_ms=time_ms,
         )
 
-    def copy(self) -> "GameSession":
+    def copy(self) -> GameSession:
         """Return a copy-on-write copy that can be modified without affecting this session.
 
         The copy's `touched` starts empty, so its `leaf` lacks the seat changes that this session's
@@ -660,7 +660,7 @@ class GameSession(msgspec.Struct, gc=False):
         )
 
     def bets_to_refund(
-        self, won: Iterable[tuple[int, BetKey]], before: "GameSession"
+        self, won: Iterable[tuple[int, BetKey]], before: GameSession
     ) -> Iterator[tuple[int, BetKey]]:
         """Choose the winning bets to refund while the bank cannot cover the bets that stay up.
 
@@ -875,7 +875,7 @@ def parse_session(
         raise DecodeError(f"invalid session of game {fields.game} in phase {fields.phase}")
     played, is_match = session_rules(params, rules[fields.game]), params.hands > 0
     flags = {"held": bool(fields.held), "is_quick": bool(fields.is_quick), "is_match": is_match}
-    values = asdict(fields) | flags | {"phase": Phase(fields.phase)}
+    values: dict[str, Any] = asdict(fields) | flags | {"phase": Phase(fields.phase)}
     del values["seats_root"]
     session = GameSession(played, **values, tree=MerkleTree(seats))
     parsed = [*map(parse_seat, seats)]

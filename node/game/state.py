@@ -640,7 +640,7 @@ class GameState(SharedState):
         sessions = filter(None, self.sessions)
         return any(s.phase == Phase.BETTING and s.since_ms < time_ms for s in sessions)
 
-    _HANDLERS: ClassVar[Mapping[type, Callable[["GameState", int, Any, int], Receipt]]] = {
+    _HANDLERS: ClassVar[Mapping[type, Callable[[GameState, int, Any, int], Receipt]]] = {
         op.CreateSession: _create_session,
         op.Sit: _sit,
         op.Leave: _leave,

@@ -6,19 +6,13 @@ machine itself changes nothing, so a refused event has no side effects.
 """
 
 from collections.abc import Callable, Mapping
-from typing import Generic, TypeAlias, TypeVar
 
 import msgspec
 
 from node.game.rules import Refusal
 
-S = TypeVar("S")
-E = TypeVar("E")
-C = TypeVar("C")
-F = TypeVar("F")
 
-
-class Transition(msgspec.Struct, Generic[S, C, F], frozen=True):
+class Transition[S, C, F](msgspec.Struct, frozen=True):
     """A target state, the guards that must pass first, and the effects to perform in order."""
 
     target: S
@@ -26,11 +20,11 @@ class Transition(msgspec.Struct, Generic[S, C, F], frozen=True):
     effects: tuple[F, ...] = ()
 
 
-Transitions: TypeAlias = Mapping[tuple[S, E], Transition[S, C, F] | Refusal]
+type Transitions[S, E, C, F] = Mapping[tuple[S, E], Transition[S, C, F] | Refusal]
 """Maps (state, event) to a transition or a fixed refusal. A missing pair is a programming error."""
 
 
-class StateMachine(msgspec.Struct, Generic[S, E, C, F], frozen=True):
+class StateMachine[S, E, C, F](msgspec.Struct, frozen=True):
     """Looks up transitions in a table. `C` is the guards' context type and `F` the effect type."""
 
     table: Transitions[S, E, C, F]

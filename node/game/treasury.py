@@ -57,7 +57,7 @@ class TreasuryManager(msgspec.Struct, eq=False, gc=False):
     rake: int = 0
     """The total rake that the bank has collected."""
 
-    def fork(self) -> "TreasuryManager":
+    def fork(self) -> TreasuryManager:
         """Return an independent copy of the ledger."""
         return msgspec.structs.replace(self)
 

@@ -7,7 +7,6 @@ and the phones' addresses follow from them. This module reads no clock.
 import hmac
 from collections.abc import Iterable, Iterator
 from pathlib import Path
-from typing import TypeVar
 
 from consensus.encoding import Record, encode
 from node.errors import OperatorError
@@ -35,8 +34,6 @@ NODES_MAX = 4 * MEMBERS_MAX
 """The most nodes whose last game is stored. It leaves room for machines that have been retired."""
 _FILE_BYTES_MAX = 1 << 20
 _TAG = "cluster"
-
-C = TypeVar("C", bound=Choice)
 
 
 class _Stored(Record, frozen=True):
@@ -90,7 +87,7 @@ class Cluster:
         expected = self.proof(presence.sender.identity)
         return any(hmac.compare_digest(status.proof, expected) for status in presence.cluster)
 
-    def choices(self, kind: type[C]) -> Iterator[C]:
+    def choices[C: Choice](self, kind: type[C]) -> Iterator[C]:
         """Yield the valid choices of one kind, oldest first."""
         return (each.choice for each in self.decisions if isinstance(each.choice, kind))
 

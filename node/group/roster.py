@@ -56,7 +56,7 @@ class Entry(Record, frozen=True):
         """Return True if `name` is this entry's, or is easily mistaken for it."""
         return name_key(self.name) == name_key(name)
 
-    def replaces(self, old: "Entry") -> bool:
+    def replaces(self, old: Entry) -> bool:
         """Return True if this entry supersedes `old` in the roster.
 
         It does if both have the same key, or if both are computers with the same player name.

@@ -30,7 +30,7 @@ def hosting_warning() -> Wording:
     return "" if HAS_BLUEZ else Text("bluetooth_needs_linux")
 
 
-def _problem_text(error: "NoBluetoothError") -> Text:
+def _problem_text(error: NoBluetoothError) -> Text:
     match error.cause:
         case "missing":
             return Text("bluetooth_missing")
@@ -67,7 +67,7 @@ class Adapter:
             finally:
                 self._closed.set()
 
-    async def _keep_open(self, task_status: "trio.TaskStatus[None]") -> None:
+    async def _keep_open(self, task_status: trio.TaskStatus[None]) -> None:
         from transport.asyncio_thread import asyncio_thread
         from transport.ble.adapter import Bluetooth
 
@@ -77,10 +77,10 @@ class Adapter:
                 task_status.started()
                 await self._closed.wait()
 
-    def _report_scan(self, error: "NoBluetoothError | None") -> None:
+    def _report_scan(self, error: NoBluetoothError | None) -> None:
         self._on_scanned("" if error is None else _problem_text(error))
 
-    async def check(self) -> "Bluetooth":
+    async def check(self) -> Bluetooth:
         """Check that Bluetooth works now, and return the open adapter.
 
         Raises:
@@ -111,7 +111,7 @@ class Adapter:
 
         return await scan_tables(bluetooth)
 
-    def links(self, keys: Keys) -> "LocalLinkFactory | None":
+    def links(self, keys: Keys) -> LocalLinkFactory | None:
         """Return a factory for Bluetooth links, or None if `check` has not opened the adapter yet.
 
         `check` opens it whenever the Bluetooth packages are installed. If the hardware is off or

@@ -388,7 +388,7 @@ def _validate_announcement(
 def is_guest_address(text: str) -> bool:
     """Return True if `text` is a valid guest server address: canonical IP address and port.
 
-    IPv4-mapped addresses are refused, because Python 3.13 changed their canonical form.
+    IPv4-mapped addresses are refused, because libraries disagree about their canonical form.
     """
     host, _, port = text.rpartition(":")
     try:

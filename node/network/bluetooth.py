@@ -199,7 +199,7 @@ class BleLinks:
         device: DiscoveredDevice,
         schedule: BleDialSchedule,
         *,
-        task_status: "trio.TaskStatus[None]",
+        task_status: trio.TaskStatus[None],
     ) -> None:
         """Dial a member over Bluetooth, and run the link until it closes.
 

@@ -122,7 +122,7 @@ class Channel:
         """True if nothing was received recently: either the path failed or the peer is idle."""
         return self.link.idle_seconds >= IDLE_SECONDS
 
-    def outranks(self, newer: "Channel") -> bool:
+    def outranks(self, newer: Channel) -> bool:
         """Return True if this link should be kept instead of a newer link to the same peer.
 
         Both ends must reach the same decision. A better path wins unless it is idle. If both peers

@@ -9,9 +9,9 @@ import enum
 import math
 from collections import Counter, deque
 from collections.abc import Callable, Mapping, Sequence
+from typing import override
 
 import trio
-from typing_extensions import override
 
 from node.network.frames import ServiceFrame
 from node.network.peer import PeerState
@@ -92,7 +92,7 @@ class ForwardedCarrier(MonitoredPath):
     """
 
     def __init__(
-        self, via: Link, name: str, header: bytes, on_close: Callable[["ForwardedCarrier"], None]
+        self, via: Link, name: str, header: bytes, on_close: Callable[[ForwardedCarrier], None]
     ) -> None:
         """Create an endpoint that sends each record over `via`, with `header` in front of it.
 

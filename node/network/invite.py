@@ -62,7 +62,7 @@ class Invite(Record, frozen=True):
             return None
         return InternetSettings(self.relays, self.stun, "", self.rendezvous)
 
-    def with_internet(self, internet: InternetSettings | None) -> "Invite":
+    def with_internet(self, internet: InternetSettings | None) -> Invite:
         """Return a copy of this invite with the relays, STUN servers and secret of `internet`.
 
         If `internet` is None, the copy has none of these. If it is set to relay only, the copy has

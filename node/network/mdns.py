@@ -154,7 +154,7 @@ def lan_address(listen: Address) -> Address | None:
     return None
 
 
-def _open_zeroconf() -> "Zeroconf":
+def _open_zeroconf() -> Zeroconf:
     """Start mDNS on each LAN: over IPv4, or over IPv6 if that is all the best LAN has.
 
     A VPN is left out, because a table would be listed there without an address that works.
@@ -250,7 +250,7 @@ def _browse() -> tuple[DiscoveredTable, ...]:
     return tuple(tables)
 
 
-async def _collect_services() -> list["ServiceInfo"]:
+async def _collect_services() -> list[ServiceInfo]:
     """Query the LAN, and return each service with its text record. This runs in asyncio.
 
     zeroconf's `ServiceBrowser` is not used. It repeats the names that it has heard in its queries,
@@ -295,7 +295,7 @@ async def _collect_services() -> list["ServiceInfo"]:
         ]
 
 
-def _send_query(client: "Zeroconf", name: str, record_type: int) -> None:
+def _send_query(client: Zeroconf, name: str, record_type: int) -> None:
     """Ask for multicast responses.
 
     A unicast response would reach only one of the local programs that share the mDNS port (RFC
@@ -310,7 +310,7 @@ def _send_query(client: "Zeroconf", name: str, record_type: int) -> None:
     client.async_send(query)
 
 
-def _parse_service(info: "ServiceInfo") -> Iterator[DiscoveredTable]:
+def _parse_service(info: ServiceInfo) -> Iterator[DiscoveredTable]:
     """Yield the table described by an mDNS service record, or nothing if it is invalid."""
     *invite, name, member, started = (
         (info.properties.get(key.encode()) or b"").decode(errors="replace")

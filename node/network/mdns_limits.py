@@ -10,8 +10,8 @@ from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property
 from struct import Struct
+from typing import override
 
-from typing_extensions import override
 from zeroconf import Zeroconf, _engine, current_time_millis
 from zeroconf._listener import AsyncListener
 

@@ -114,7 +114,7 @@ class Contact(msgspec.Struct, frozen=True):
 class LocalLinkProvider(Protocol):
     """Provides links to nearby members over a transport without IP addresses, such as Bluetooth."""
 
-    async def run(self, mesh: "Mesh", listener: LinkListener) -> None:
+    async def run(self, mesh: Mesh, listener: LinkListener) -> None:
         """Maintain links to nearby members until cancelled; `listener` accepts incoming ones."""
         ...
 
@@ -306,7 +306,7 @@ class Mesh:
     async def run(
         self,
         listen: Address,
-        task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED,
+        task_status: trio.TaskStatus[list[Address]] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Listen and dial until cancelled. Reports the bound addresses through `task_status`.
 

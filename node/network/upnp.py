@@ -18,7 +18,6 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
 from functools import partial
 from itertools import islice
-from typing import TypeVar
 from urllib.parse import urljoin, urlsplit
 from xml.etree import ElementTree as ET
 from xml.parsers import expat
@@ -32,7 +31,6 @@ from transport.base import Address
 from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
-T = TypeVar("T")
 
 DISABLE_VARIABLE = "BITCRAPS_NO_UPNP"
 """If this environment variable is not empty, the node sends nothing to the router."""
@@ -149,7 +147,7 @@ async def find_router() -> str | None:
     return await _ask_router(_external_host, port=0)
 
 
-async def _ask_router(request: Callable[[_Service], Awaitable[T]], port: int) -> T | None:
+async def _ask_router[T](request: Callable[[_Service], Awaitable[T]], port: int) -> T | None:
     """Return the result of `request` from the first service that grants it, or log the failure."""
     if os.environ.get(DISABLE_VARIABLE):
         return None

@@ -49,7 +49,7 @@ class ProvedSession(msgspec.Struct, frozen=True, kw_only=True):
     session: GameSession | None
 
     @classmethod
-    def of(cls, state: ChainState, slot: int) -> "ProvedSession":
+    def of(cls, state: ChainState, slot: int) -> ProvedSession:
         """Return a session of a state that the caller has computed itself."""
         return cls(height=state.height, slot=slot, session=state.game.sessions[slot])
 

@@ -88,13 +88,13 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
         block = decode_as(header, Header)
         return (block.epoch, block.view) < (len(self.seals), self.view)
 
-    def with_settlements(self, items: Iterable[bytes]) -> "Checkpoint":
+    def with_settlements(self, items: Iterable[bytes]) -> Checkpoint:
         """Return the checkpoint with those of `items` added that settle a pending roll."""
         settled, used = settle_rolls(self.state, self.block, (*self.proof.settlements, *items))
         proof = replace(self.proof, settlements=tuple(used.values()))
         return replace(self, proof=proof, settled=settled)
 
-    def merge(self, other: "Checkpoint") -> "Checkpoint":
+    def merge(self, other: Checkpoint) -> Checkpoint:
         """Return the checkpoint with the higher epoch and view, with the settlements of both.
 
         A notarized block extends every final block of a lower view. `other` loses if it contradicts

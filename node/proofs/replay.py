@@ -69,7 +69,7 @@ class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
     carried: FinalHeader | None = None
 
     @classmethod
-    def of(cls, store: Store, seals: Iterable[SealLogged]) -> "StoredChain":
+    def of(cls, store: Store, seals: Iterable[SealLogged]) -> StoredChain:
         """Return a view of the chain in `store`. Its reads can raise `OperatorError`.
 
         `seals` are the stored finality proofs of each epoch's last block.

@@ -23,8 +23,7 @@ from functools import cached_property
 from io import TextIOWrapper
 from logging.handlers import RotatingFileHandler
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from node.errors import OperatorError, trying_to, unwrap_operator_error
 from node.storage.config import APP_LOG_FILE

@@ -168,7 +168,7 @@ def decode_note(data: bytes) -> Note | None:
     """Return a recorded note, or None if it is malformed or from another version."""
     try:
         return _DECODER.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError):
+    except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
 
 

@@ -20,7 +20,7 @@ from node.recording.entries import (
     decode_recovered,
 )
 from node.recording.hash_substitution import set_substitutions
-from node.recording.tape import DivergenceError, PublicKeyOnly, ResultT, attach_tape
+from node.recording.tape import DivergenceError, PublicKeyOnly, attach_tape
 from node.replica.effects import PeerId, ReplicaEffect, Submission
 from node.replica.inbound import Parse
 from node.replica.key_ring import EpochKeys
@@ -50,7 +50,9 @@ class PlaybackTape:
         self._call_count += 1
         return self._overrides.get(self._call_count, default) if self._overrides else default
 
-    def call(self, kind: type[ResultT], _compute: Callable[[], ResultT]) -> ResultT:
+    def call[ResultT: (bytes, tuple[bytes, ...])](
+        self, kind: type[ResultT], _compute: Callable[[], ResultT]
+    ) -> ResultT:
         """Return the next recorded result; raise `DivergenceError` if it is not a `kind`."""
         result = self._results.popleft() if self._results else None
         if not isinstance(result, kind):

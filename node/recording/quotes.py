@@ -18,9 +18,9 @@ from collections.abc import Hashable, Iterator
 from contextlib import ExitStack, contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from node.errors import OperatorError, printable, without_secrets
 from node.recording.log_setup import PACKAGES, without_variable_parts
@@ -46,7 +46,7 @@ _COUNT_MAX = (1 << 32) - 1
 _CONVERSION = re.compile(r"%[-+.0-9]*[sdfr]")
 _FIELD_NAME = re.compile(r" \w+=$")
 _SYSTEM_ERRORS = frozenset(map(os.strerror, errno.errorcode))
-_COLLECTOR: ContextVar["LogQuotes"] = ContextVar("collector")
+_COLLECTOR: ContextVar[LogQuotes] = ContextVar("collector")
 """The collector of the node to which a task belongs. One process can run several nodes."""
 
 
@@ -172,7 +172,9 @@ def variant_of(note: Logged) -> tuple[str, ...]:
 
 def common_part(note: Logged, similar: Logged) -> Logged:
     """Return `note` with `OMITTED` for each number or word that differs in a similar line."""
-    return replace(note, values=tuple(map(_common_value, note.values, similar.values)))
+    return replace(
+        note, values=tuple(map(_common_value, note.values, similar.values, strict=False))
+    )
 
 
 def _common_value(value: str | int, other: str | int) -> str | int:

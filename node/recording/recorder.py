@@ -2,10 +2,9 @@
 
 import logging
 from collections.abc import Callable, Sequence
-from typing import TypeAlias
+from typing import TypeAlias, override
 
 import msgspec
-from typing_extensions import override
 
 from consensus.encoding import Value, encode, encode_cached
 from consensus.protocol.effects import NOTHING_RECOVERED, Now, Recovered
@@ -26,7 +25,7 @@ from node.recording.entries import (
 )
 from node.recording.notes import Note
 from node.recording.run_summary import RunObserver
-from node.recording.tape import ResultT, attach_tape
+from node.recording.tape import attach_tape
 from node.replica.effects import PeerId, ReplicaEffect, Submission
 from node.replica.key_ring import VOTE_SEED_BYTES
 from node.replica.replica import Replica, Setup
@@ -65,7 +64,9 @@ class RecordingTape:
         self.has_ended = False
         """True if the last event was the `END`."""
 
-    def call(self, _kind: type[ResultT], compute: Callable[[], ResultT]) -> ResultT:
+    def call[ResultT: (bytes, tuple[bytes, ...])](
+        self, _kind: type[ResultT], compute: Callable[[], ResultT]
+    ) -> ResultT:
         """Call `compute`, record its result and return it."""
         result = compute()
         self._results.append(result)
@@ -84,7 +85,7 @@ class RecordingTape:
 
     def begin_input(
         self, kind: int, now: Now, arguments: Sequence[tuple[int, bytes]] = ()
-    ) -> "RecordingTape":
+    ) -> RecordingTape:
         """Return a context manager within which the replica handles one input.
 
         The input is recorded on exit, even if handling it raised an exception.

@@ -8,7 +8,7 @@ for a while is stalled, and `node/views/diagnosis.py` gives the reason.
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from contextlib import suppress
-from typing import TYPE_CHECKING, Annotated, TypeAlias, TypeVar
+from typing import TYPE_CHECKING, Annotated, TypeAlias
 
 import msgspec
 
@@ -81,13 +81,12 @@ _OBSERVED_EFFECTS = frozenset({Committed, BlockExecuted, PeerFault, Halt, StateS
 _NEVER_MS = 1 << 63
 _Count: TypeAlias = Annotated[int, msgspec.Meta(ge=1, lt=1 << 32)]
 _Slot: TypeAlias = Annotated[int, msgspec.Meta(ge=0)]
-_Key = TypeVar("_Key")
 if TYPE_CHECKING:
-    _Counts: TypeAlias = Counter[_Key]
+    type _Counts[Key] = Counter[Key]
 else:
     # msgspec would decode a `Counter` before it checks the keys, and arrays of integers with equal
     # hashes take quadratic time. So it decodes a dictionary, which `__post_init__` converts.
-    _Counts = dict[_Key, _Count]
+    type _Counts[Key] = dict[Key, _Count]
 _Arrival: TypeAlias = tuple[int, Sequence[tuple[int, bytes]]]
 """A monotonic arrival time in ms, and the (sender, frame) pairs received at that time."""
 
@@ -187,7 +186,7 @@ class NodeReport(msgspec.Struct, array_like=True):
         self.late_ms = {slot: Counter(counts) for slot, counts in self.late_ms.items()}
         self.faults = Counter(self.faults)
 
-    def extend(self, later: "NodeReport", *, same_process: bool) -> None:
+    def extend(self, later: NodeReport, *, same_process: bool) -> None:
         """Merge the report of the same node's next run into this report.
 
         `same_process` is True if the node did not restart in between. The two runs then count as

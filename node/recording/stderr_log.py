@@ -4,8 +4,7 @@ import logging
 import sys
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr
-
-from typing_extensions import override
+from typing import override
 
 from node.output import QueuedStream, queued_output
 from node.recording.log_setup import CollapsingHandler, handling

@@ -5,10 +5,9 @@ tape returns the stored ones. A run can therefore be replayed without the node's
 """
 
 from collections.abc import Callable, Sequence
-from typing import Protocol, TypeVar
+from typing import Protocol, override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from consensus.crypto.signing import PublicKey, Signer, domain_and_payload
 from consensus.protocol.messages import DealMessage
@@ -19,13 +18,13 @@ from node.replica.key_ring import EpochKeys
 from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Setup
 
-ResultT = TypeVar("ResultT", bytes, tuple[bytes, ...])
-
 
 class Tape(Protocol):
     """Records or replays the results of a replica's calls to its environment."""
 
-    def call(self, kind: type[ResultT], compute: Callable[[], ResultT]) -> ResultT:
+    def call[ResultT: (bytes, tuple[bytes, ...])](
+        self, kind: type[ResultT], compute: Callable[[], ResultT]
+    ) -> ResultT:
         """Return the result of `compute`, or during replay the recorded result of type `kind`.
 
         Raises:
@@ -224,7 +223,7 @@ class TapedShares(HeldShares, frozen=True):
     tape: Tape
 
     @classmethod
-    def of(cls, held: HeldShares, tape: Tape) -> "TapedShares":
+    def of(cls, held: HeldShares, tape: Tape) -> TapedShares:
         """Wrap the secret shares in `held`, so that each is recorded on `tape` when it is revealed.
 
         During replay, the shares in `held` are all zero, because a recording omits unrevealed

@@ -361,7 +361,7 @@ class Epoch:
 
     # Evidence.
 
-    def inherit(self, previous: "Epoch") -> None:
+    def inherit(self, previous: Epoch) -> None:
         """Carry over this node's local state from the previous epoch.
 
         That is the evidence of misbehavior, the estimate of the validators' common time, the start

@@ -285,12 +285,12 @@ class Execution:
         self._due = _Due(self._due.state)
         return callers
 
-    def inherit(self, previous: "Execution") -> None:
+    def inherit(self, previous: Execution) -> None:
         """Carry over the local start times of open betting windows from the previous epoch."""
-        self._finalized_ms = previous._finalized_ms  # noqa: SLF001  # (same class)
+        self._finalized_ms = previous._finalized_ms  # (same class)
 
     def _apply_body(
-        self, transition: "_Transition", parent_state: ChainState, body: Body
+        self, transition: _Transition, parent_state: ChainState, body: Body
     ) -> str | None:
         actions = self._read_actions(parent_state.membership, body)
         if isinstance(actions, str):
@@ -380,7 +380,7 @@ class Execution:
         self._batch_wait.expire()
         return True
 
-    def _updated_due(self, due: "_Due") -> "_Due":
+    def _updated_due(self, due: _Due) -> _Due:
         """Return `due` with the actions that the mempool has received since it was computed."""
         accounts, members = due.state.game.accounts, due.state.membership.members
         offset_ms = self._clock_ms - self._now_ms  # converts monotonic time to table time

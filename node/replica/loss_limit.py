@@ -37,7 +37,7 @@ class LossLimit(msgspec.Struct, frozen=True):
     @classmethod
     def after(
         cls, state: ChainState, identity: bytes, pending: Iterable[object] = ()
-    ) -> "LossLimit | None":
+    ) -> LossLimit | None:
         """Return the limit of a player with `pending` operations, or None for a non-member."""
         if (slot := state.membership.slot_of(key_id(identity))) is None:
             return None

@@ -188,7 +188,7 @@ class RemoveGuests(Record, frozen=True, tag=30):
     guests: Annotated[bytes, msgspec.Meta(max_length=PLAYERS_MAX // 8)]
 
     @classmethod
-    def of(cls, slots: Iterable[int]) -> "RemoveGuests":
+    def of(cls, slots: Iterable[int]) -> RemoveGuests:
         """Return the motion to remove the guests in these distinct slots."""
         bits = sum(1 << slot for slot in slots)
         return cls(bits.to_bytes((bits.bit_length() + 7) // 8))
@@ -441,7 +441,7 @@ class Membership(msgspec.Struct, eq=False):
     """
 
     @classmethod
-    def genesis(cls, members: Sequence[Member], validator_slots: Sequence[int]) -> "Membership":
+    def genesis(cls, members: Sequence[Member], validator_slots: Sequence[int]) -> Membership:
         """Return the membership of epoch 0, with the given slots as validators."""
         ordered = sorted(validator_slots, key=lambda slot: members[slot].consensus_key)
         slots = {key_id(member.identity): slot for slot, member in enumerate(members)}
@@ -453,7 +453,7 @@ class Membership(msgspec.Struct, eq=False):
         return cls(tuple(members), slots, names, computers, tuple(ordered), removed)
 
     @classmethod
-    def from_leaves(cls, leaves: Sequence[bytes]) -> "Membership":
+    def from_leaves(cls, leaves: Sequence[bytes]) -> Membership:
         """Rebuild a membership from the result of `leaves`. Raises `DecodeError` if invalid."""
         if not leaves:
             raise DecodeError("the members tree has no leaves")
@@ -476,13 +476,13 @@ class Membership(msgspec.Struct, eq=False):
         state.is_hall = bool(epoch.hall)
         return state
 
-    def fork(self) -> "Membership":
+    def fork(self) -> Membership:
         """Return a copy that can be changed without affecting this membership."""
         return msgspec.structs.replace(self)
 
     def continued(
         self, founders: Collection[int], voters: Sequence[int], barred: Collection[bytes]
-    ) -> "Membership":
+    ) -> Membership:
         """Return the membership with which a new table continues the game (PROTOCOL 15.6).
 
         `founders` and its subset `voters` are slots. The other computers become inactive followers,

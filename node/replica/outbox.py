@@ -224,7 +224,7 @@ class Outbox:
         signed, tickets = self._signed.pop(seq, None), self._tickets.pop(seq, ())
         if signed is not None and not signed.is_same(envelope):
             if seq == self._in_doubt_seq:
-                self.queued[:0] = map(Submission, tickets, signed.operations)
+                self.queued[:0] = map(Submission, tickets, signed.operations, strict=False)
                 self._preview = self._in_doubt_seq = None
                 return []
             height, receipts = 0, [Receipt(ReceiptCode.OTHER_DEVICE, (seq,))] * len(tickets)

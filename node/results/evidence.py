@@ -104,7 +104,7 @@ class ProvedState(msgspec.Struct, frozen=True):
             for roll in self.state.beacon.pending
         ]
 
-    def with_shares(self, shares: Sequence[KnownShares]) -> "ProvedState":
+    def with_shares(self, shares: Sequence[KnownShares]) -> ProvedState:
         """Return a copy in which `shares` replace the evidence's secret shares of pending rolls."""
         return replace(self, evidence=replace(self.evidence, shares=tuple(shares)))
 

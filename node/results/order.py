@@ -11,12 +11,9 @@ import enum
 import heapq
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterable, Sequence
-from typing import TypeVar
 
 from node.results.standings import HeldResult, Source
 from node.results.summary import FOLLOWS_MAX, Follows
-
-T = TypeVar("T")
 
 
 class _Strength(enum.IntEnum):
@@ -132,6 +129,6 @@ def _by_time(held: HeldResult) -> tuple[int, bytes]:
     return held.summary.time_ms, held.id
 
 
-def interleave(groups: Iterable[Sequence[T]], time_ms: Callable[[T], int]) -> list[T]:
+def interleave[T](groups: Iterable[Sequence[T]], time_ms: Callable[[T], int]) -> list[T]:
     """Merge the games of several groups by time, oldest first, and keep each group's own order."""
     return [*heapq.merge(*map(reversed, groups), key=time_ms, reverse=True)][::-1]

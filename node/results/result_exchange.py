@@ -184,7 +184,7 @@ class ResultExchange:
             on_link=start,
         )
 
-    def open(self, peer: bytes, *, is_at_table: bool = False) -> "ResultSession":
+    def open(self, peer: bytes, *, is_at_table: bool = False) -> ResultSession:
         """Return a session that exchanges game results with a peer over a new link.
 
         `peer` is the peer's identity key. If the peer is at this node's table (`is_at_table`), it
@@ -328,7 +328,7 @@ class ResultSession:
                         return False
                     self._expects_chunk = False
                     self._chunk_sender.send_nowait(data)
-        except (DecodeError, trio.WouldBlock):
+        except DecodeError, trio.WouldBlock:
             return False
         return True
 

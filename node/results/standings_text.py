@@ -142,7 +142,7 @@ def _standings_rows(totals: Standings, *, has_games: bool) -> Iterator[str]:
 def _aligned(rows: Sequence[Sequence[str]]) -> Iterator[str]:
     first, *widths = (max_width(column) for column in zip(*rows, strict=True))
     for name, *numbers in rows:
-        yield "  ".join(["", pad(name, first), *map(str.rjust, numbers, widths)])
+        yield "  ".join(["", pad(name, first), *map(str.rjust, numbers, widths, strict=False)])
 
 
 def _date(time_ms: int) -> str:

@@ -234,7 +234,7 @@ class ProtocolRuntime:
     async def run(
         self,
         listen: Address,
-        task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED,
+        task_status: trio.TaskStatus[list[Address]] = trio.TASK_STATUS_IGNORED,
     ) -> None:
         """Run the node until it is stopped or cancelled.
 
@@ -344,7 +344,7 @@ class ProtocolRuntime:
             membership.members, membership.join_requests, membership.validator_slots,
             membership.is_locked, membership.has_ended, membership.is_hall,
         )  # fmt: skip
-        if all(map(operator.is_, current, self._last_membership)):
+        if all(map(operator.is_, current, self._last_membership, strict=False)):
             return
         self._last_membership = current
         self.book.set_members(

@@ -99,7 +99,7 @@ class _Sampler:
     def _sample_link(self, peer: int, last: _LinkSample) -> None:
         now, is_first = trio.current_time(), not any(last.counts)
         # A late packet lowers a count of lost ones.
-        counts = PacketCounts(*map(max, last.channel.link.path.packets, last.counts))
+        counts = PacketCounts(*map(max, last.channel.link.path.packets, last.counts, strict=False))
         added = PacketCounts(*(new - old for new, old in zip(counts, last.counts, strict=True)))
         last.counts = counts
         if added.sent_lost or added.expected_lost:

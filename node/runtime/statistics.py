@@ -207,7 +207,7 @@ class RuntimeCounters:
             fault = "other"
         faults[fault] = faults.get(fault, 0) + 1
 
-    def saved(self, chain_id: bytes, height: int, rolls: Iterable[RollResult]) -> "SavedStatistics":
+    def saved(self, chain_id: bytes, height: int, rolls: Iterable[RollResult]) -> SavedStatistics:
         """Return what to save of these counters and of the recent `rolls`, as of block `height`."""
         return SavedStatistics(
             chain_id=chain_id.hex(),

@@ -22,7 +22,7 @@ class TableArguments(msgspec.Struct, frozen=True, kw_only=True):
     given: frozenset[str] = frozenset()
     """Which of `game`, `buy_in`, `bank` and `preset` were on the command line."""
 
-    def with_preset(self, preset_id: str) -> "TableArguments":
+    def with_preset(self, preset_id: str) -> TableArguments:
         """Return these options on top of what the app's New table form sets for a preset.
 
         Raises `OperatorError` if the preset is unknown, or is for another game than a given one.
@@ -35,7 +35,7 @@ class TableArguments(msgspec.Struct, frozen=True, kw_only=True):
         given = self.given | {"preset"}
         return replace(self, game=preset.game, rules=(*rules, *self.rules), given=given)
 
-    def with_defaults(self, previous: GameParams) -> "TableArguments":
+    def with_defaults(self, previous: GameParams) -> TableArguments:
         """Return these options, with everything that they do not set taken from an earlier game.
 
         The earlier house rules are not taken over if these options choose another kind of game.

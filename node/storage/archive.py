@@ -11,8 +11,7 @@ import zipfile
 import zlib
 from collections.abc import Callable
 from pathlib import Path
-
-from typing_extensions import override
+from typing import override
 
 from node import system
 from node.storage.files import open_regular
@@ -95,7 +94,7 @@ def extract(path: Path, directory: Path, target_of: Callable[[str], str | None])
                     copy.flush()
                     system.sync(copy.fileno())
     # `RuntimeError` means an unsupported feature, and `ValueError` a bad name or offset.
-    except (zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OverflowError):
+    except zipfile.BadZipFile, zlib.error, EOFError, RuntimeError, ValueError, OverflowError:
         raise ArchiveError("it is corrupt or not a ZIP file") from None
 
 

@@ -74,7 +74,7 @@ class TableDir(msgspec.Struct, frozen=True):
         """The path of the settings for internet play, which are private. It may be missing."""
         return self.root / "internet.bin"
 
-    def sibling(self, chain_id: bytes) -> "TableDir":
+    def sibling(self, chain_id: bytes) -> TableDir:
         """Return the directory of another table of the same node. It need not exist."""
         return TableDir(self.root.absolute().with_name(chain_id.hex()))
 

@@ -8,7 +8,6 @@ protects these secrets in a copy of the data directory.
 from collections.abc import Callable, Sequence
 from contextlib import closing
 from pathlib import Path
-from typing import TypeVar
 
 from cryptography.exceptions import InvalidTag
 from cryptography.hazmat.primitives.ciphers.aead import AESSIV
@@ -27,7 +26,6 @@ from node.storage.journal import NodeJournal
 from node.storage.keystore import Keys
 from node.storage.store import Store
 
-Logged = TypeVar("Logged", bound=LogRecord)
 _SECRET_FIELDS: dict[type, tuple[str, ...]] = {
     EpochKeysLogged: ("vote_seed", "box_secret"),
     SharesLogged: ("shares",),
@@ -86,7 +84,9 @@ def _decrypted(recovered: Recovered, cipher: AESSIV, path: Path) -> Recovered:
     return replace(recovered, epoch_keys=keys, shares=shares)
 
 
-def _transform_secrets(record: Logged, transform: Callable[[bytes, list[bytes]], bytes]) -> Logged:
+def _transform_secrets[Logged: LogRecord](
+    record: Logged, transform: Callable[[bytes, list[bytes]], bytes]
+) -> Logged:
     """Return `record` with `transform` applied to each of its secret fields, if it has any.
 
     The field name and all public fields are passed as associated data, which binds each ciphertext

@@ -12,15 +12,13 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, suppress
 from io import BufferedReader
 from pathlib import Path
-from typing import IO, TypeVar
+from typing import IO
 
 from filelock import lock_descriptor, unlock_descriptor
 
 from consensus.encoding import DIGEST_BYTES, DecodeError, convert_as, decode_as, digest
 from node import system
 from node.errors import DirectoryInUseError, FolderError, OperatorError, trying_to
-
-T = TypeVar("T")
 
 LOCK_FILE = "store.lock"
 LOCK_BYTES_MAX = 20
@@ -222,7 +220,7 @@ def read_checksummed(path: Path, tag: str, bytes_max: int, *, remedy: str = "") 
     return data
 
 
-def read_record(path: Path, tag: str, bytes_max: int, schema: type[T], *, remedy: str = "") -> T:
+def read_record[T](path: Path, tag: str, bytes_max: int, schema: type[T], *, remedy: str = "") -> T:
     """Read a record that this or an older version has written with `write_atomic`.
 
     Fields that were appended to a record since then get their defaults, at any depth.

@@ -110,7 +110,7 @@ class InternetOptions(msgspec.Struct, frozen=True, kw_only=True):
     site: str = ""
     relay_only: bool | None = None
 
-    def over(self, saved: "InternetOptions") -> "InternetOptions":
+    def over(self, saved: InternetOptions) -> InternetOptions:
         """Return these command-line options, with those of `saved` wherever they are unset."""
         enabled = bool(self.relays or self.relay_only) or saved.enabled
         return InternetOptions(
@@ -121,7 +121,7 @@ class InternetOptions(msgspec.Struct, frozen=True, kw_only=True):
             relay_only=saved.relay_only if self.relay_only is None else self.relay_only,
         )
 
-    def validated(self) -> "InternetOptions":
+    def validated(self) -> InternetOptions:
         """Return the options without repeated servers. Raises `OperatorError` if one is invalid."""
         relays, stun = tuple(dict.fromkeys(self.relays)), tuple(dict.fromkeys(self.stun))
         if problem := validate_servers(relays, stun):

@@ -9,9 +9,9 @@ from collections.abc import Sequence
 from contextlib import suppress
 from errno import ENOSPC
 from pathlib import Path
+from typing import override
 
 from msgspec import Raw, msgpack
-from typing_extensions import override
 
 from consensus.encoding import decode_as
 from consensus.protocol.effects import (

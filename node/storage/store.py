@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from hashlib import blake2b
 from operator import attrgetter
 from pathlib import Path
-from typing import Generic, NamedTuple, NoReturn, TypeAlias, TypeVar
+from typing import Final, NamedTuple, NoReturn, TypeAlias
 
 from msgspec.structs import replace
 
@@ -79,7 +79,6 @@ _SQL_TYPES = {int: "INTEGER", bytes: "BLOB"}
 
 
 Values: TypeAlias = tuple[object, ...]
-Logged_co = TypeVar("Logged_co", bound=LogRecord, covariant=True)
 
 
 class FinalBlock(NamedTuple):
@@ -91,7 +90,7 @@ class FinalBlock(NamedTuple):
     certificate: bytes
 
 
-class _Table(Generic[Logged_co]):
+class _Table[Logged: LogRecord]:
     """Maps one record type to its SQLite table.
 
     `key` is the primary key. A second record with the same key must match the first in the
@@ -102,13 +101,14 @@ class _Table(Generic[Logged_co]):
     def __init__(
         self,
         name: str,
-        record: type[Logged_co],
+        record: type[Logged],
         key: tuple[str, ...],
         immutable: tuple[str, ...] = (),
         large: tuple[str, ...] = (),
     ) -> None:
         """Derive the columns and SQL statements from the fields of the record type."""
-        self.name, self.record, self.key, self.immutable = name, record, key, immutable
+        self.name, self.key, self.immutable = name, key, immutable
+        self.record: Final = record
         self.columns = columns = record.__struct_fields__
         self.kinds = tuple(record.__annotations__[column] for column in columns)
         self.values: Callable[[object], Values] = attrgetter(*columns)
@@ -198,7 +198,7 @@ class _Checksum:
         self.rows += 1
         self.total = (self.total + int.from_bytes(row_hash, "big")) % _SUM_MODULUS
 
-    def plus(self, other: "_Checksum") -> "_Checksum":
+    def plus(self, other: _Checksum) -> _Checksum:
         return _Checksum(self.rows + other.rows, (self.total + other.total) % _SUM_MODULUS)
 
     def remove(self, row_hash: bytes) -> None:
@@ -238,7 +238,7 @@ class _Manifest:
         return _MANIFEST.pack(self.position, self.base, self.first, self.newest, *numbers)
 
     @classmethod
-    def unpack(cls, data: bytes) -> "_Manifest":
+    def unpack(cls, data: bytes) -> _Manifest:
         position, base, first, newest, *numbers = _MANIFEST.unpack(data)
         manifest = cls(position, base, first, newest)
         parts = iter(numbers)
@@ -390,7 +390,7 @@ class Store:
             for _, row in self._rows(_ROLLS, "ORDER BY session, number", (), expected):
                 yield row
 
-    def all_records(self, kind: type[Logged_co]) -> list[Logged_co]:
+    def all_records[Logged: LogRecord](self, kind: type[Logged]) -> list[Logged]:
         """Return all stored records of one type, in the order in which they were written."""
         with self._reading():
             rows = self._rows(_TABLES[kind], "ORDER BY position", ())
@@ -418,17 +418,19 @@ class Store:
             rows += self._rows(table, "WHERE height >= ?", (manifest.base,), expected)
         return rows
 
-    def _first(self, table: _Table[Logged_co], where: str, values: Values) -> Logged_co | None:
+    def _first[Logged: LogRecord](
+        self, table: _Table[Logged], where: str, values: Values
+    ) -> Logged | None:
         row = next(self._rows(table, where, values), None)
         return row[1] if row is not None else None
 
-    def _rows(
+    def _rows[Logged: LogRecord](
         self,
-        table: _Table[Logged_co],
+        table: _Table[Logged],
         where: str,
         values: Values,
         expected: _Checksum | None = None,
-    ) -> Iterator[tuple[int, Logged_co]]:
+    ) -> Iterator[tuple[int, Logged]]:
         """Yield the position and record of each matching row, after verifying its hash.
 
         After the last row, their checksum must be `expected`, if that is given.

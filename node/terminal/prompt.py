@@ -13,7 +13,7 @@ import signal
 import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, redirect_stderr, redirect_stdout, suppress
-from typing import TextIO
+from typing import TextIO, override
 
 import trio
 from prompt_toolkit import PromptSession
@@ -26,7 +26,6 @@ from prompt_toolkit.key_binding import KeyBindings
 from prompt_toolkit.output import ColorDepth
 from prompt_toolkit.output.vt100 import Vt100_Output
 from prompt_toolkit.renderer import CPR_Support
-from typing_extensions import override
 
 from node.output import FLUSH_SECONDS, drain_output
 from node.system import (

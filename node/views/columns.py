@@ -79,4 +79,6 @@ def wrap(text: str, width: int, *, label: str = "", indent: int = 0) -> list[str
 def align_columns(rows: Sequence[Sequence[str]], indent: str = "") -> str:
     """Return a line for each row, with left-aligned columns. All rows must have the same length."""
     widths = [max_width(column) for column in zip(*rows, strict=True)]
-    return "\n".join(indent + "  ".join(map(pad, row, widths)).rstrip() for row in rows)
+    return "\n".join(
+        indent + "  ".join(map(pad, row, widths, strict=False)).rstrip() for row in rows
+    )

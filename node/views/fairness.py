@@ -94,7 +94,7 @@ class FairnessMeter:
         self._rolls = 0
 
     @classmethod
-    def of(cls, rules: GameRules) -> "FairnessMeter":
+    def of(cls, rules: GameRules) -> FairnessMeter:
         """Return a new meter for the dice outcomes of a game."""
         return cls(rules.outcome_names, rules.outcome_weights)
 

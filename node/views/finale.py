@@ -94,7 +94,12 @@ class Finale:
         for player in players:  # The contract bets of a restored seat stay at its earlier slot.
             earlier = self._bets[player.replaces[0]] if player.replaces else ()
             self._bets.append(player.bets + earlier)
-        rows = map(_nets, players, (list(map(gains.__getitem__, bets)) for bets in self._bets))
+        rows = map(
+            _nets,
+            players,
+            (list(map(gains.__getitem__, bets)) for bets in self._bets),
+            strict=False,
+        )
         self._nets = dict(zip(TOTALS, zip(*rows, strict=True), strict=True))  # By total and slot.
         self._ascending = {
             total: sorted(net for net in nets if net is not None)

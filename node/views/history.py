@@ -113,7 +113,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
             if self.rolls not in self.gaps and len(self.gaps) < MARKS_MAX:
                 self.gaps.append(self.rolls)
 
-    def copy(self) -> "GameHistory":
+    def copy(self) -> GameHistory:
         """Return a copy that another thread can read while this history changes."""
         fields = msgspec.structs.asdict(self).items()
         copies = {name: value.copy() for name, value in fields if isinstance(value, list | dict)}

@@ -1,12 +1,12 @@
 """The Prometheus metrics of a node. No label names a phone."""
 
 from collections.abc import Iterable, Iterator
+from typing import override
 
 from prometheus_client import generate_latest
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, Metric
 from prometheus_client.exposition import CONTENT_TYPE_PLAIN_0_0_4
 from prometheus_client.registry import Collector
-from typing_extensions import override
 
 from node.lifecycle.open_table import OpenTable
 from node.runtime.reporting import absent_validators, collect_statistics

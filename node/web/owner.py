@@ -8,9 +8,9 @@ is in the fragment of the URL that `bitcraps` prints, so browsers never send it 
 import secrets
 from collections.abc import Callable, Sequence
 from contextlib import suppress
+from typing import override
 
 import trio
-from typing_extensions import override
 
 from node.clock import wall_clock_ms
 from node.control.api import Callers, Route

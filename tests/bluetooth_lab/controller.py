@@ -106,9 +106,9 @@ class Air:
     """What the controllers in a room share. Their tasks run in `nursery`."""
 
     nursery: trio.Nursery
-    controllers: list["Controller"] = field(default_factory=list)
-    out_of_range: list[set["Controller"]] = field(default_factory=list)
-    handles: "itertools.count[int]" = field(default_factory=lambda: itertools.count(1))
+    controllers: list[Controller] = field(default_factory=list)
+    out_of_range: list[set[Controller]] = field(default_factory=list)
+    handles: itertools.count[int] = field(default_factory=lambda: itertools.count(1))
     rng: random.Random = field(default_factory=lambda: random.Random(0))
 
 
@@ -124,7 +124,7 @@ class AdvertisingSet:
 class Connection:
     """One end of a connection. `outbox` holds packets, each with the time at which it arrives."""
 
-    peer: "Controller"
+    peer: Controller
     outbox: trio.MemorySendChannel[tuple[float, bytes]]
 
 
@@ -162,7 +162,7 @@ class Controller:
             reply = struct.pack("<BHB", 1, opcode, status) + replies.get(opcode, b"")
             self._event(Event.COMMAND_COMPLETE, reply)
 
-    def lose(self, peer: "Controller") -> None:
+    def lose(self, peer: Controller) -> None:
         """End the connection to a controller that has moved out of range."""
         for handle, connection in list(self._connections.items()):
             if connection.peer is peer:
@@ -255,12 +255,12 @@ class Controller:
                     other._hear(self, entry)
                 await trio.sleep(entry.interval_seconds + self._air.rng.uniform(0, 0.01))
 
-    def _can_accept(self, central: "Controller", entry: AdvertisingSet) -> bool:
+    def _can_accept(self, central: Controller, entry: AdvertisingSet) -> bool:
         peers = [connection.peer for connection in self._connections.values()]
         is_free = central not in peers and len(peers) < CONNECTIONS_MAX
         return is_free and bool(entry.properties & CONNECTABLE)
 
-    def _accept(self, central: "Controller", number: int) -> None:
+    def _accept(self, central: Controller, number: int) -> None:
         handle, central._dialing = next(self._air.handles), None
         for near, far, role in (central, self, CENTRAL), (self, central, PERIPHERAL):
             outbox, packets = trio.open_memory_channel[tuple[float, bytes]](math.inf)
@@ -270,7 +270,7 @@ class Controller:
         ended = struct.pack("<BBHB", Status.SUCCESS, number, handle, 0)
         self._low_energy_event(LowEnergyEvent.ADVERTISING_ENDED, ended)
 
-    def _hear(self, sender: "Controller", entry: AdvertisingSet) -> None:
+    def _hear(self, sender: Controller, entry: AdvertisingSet) -> None:
         is_duplicate = self._filters_duplicates and (sender, entry.data) in self._reported
         if not self._is_scanning or is_duplicate:
             return

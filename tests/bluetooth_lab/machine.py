@@ -92,7 +92,7 @@ class Machine:
         self.controller = Controller(air, sender.send_nowait, log)
         self._forwarding = trio.CancelScope()
 
-    async def run(self, image: Image, console: Path, task_status: "trio.TaskStatus[None]") -> None:
+    async def run(self, image: Image, console: Path, task_status: trio.TaskStatus[None]) -> None:
         """Run the machine until cancelled. It has started when its adapter is on."""
         restore = ("-incoming", f"exec:cat {quote(str(image.snapshot))}")
         async with _qemu(image, console, *restore) as self._ports, trio.open_nursery() as tasks:

@@ -1,8 +1,7 @@
 """A simulated cluster of counter nodes with invariant checking."""
 
 from collections.abc import Callable, Mapping, Sequence
-
-from typing_extensions import override
+from typing import override
 
 from consensus.encoding import digest
 from consensus.protocol.validators import Validators

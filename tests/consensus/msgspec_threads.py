@@ -28,7 +28,8 @@ def run_second_thread() -> type[int]:
 
 
 class Inner(Record, frozen=True):
-    value: "run_second_thread()"  # type: ignore[valid-type]  # msgspec evaluates it on first use
+    # msgspec evaluates a quoted annotation on first use, and any other when it creates the class.
+    value: "run_second_thread()"  # type: ignore[valid-type]  # noqa: UP037
 
 
 class Outer(Record, frozen=True):

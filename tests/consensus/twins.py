@@ -13,9 +13,9 @@ The twins are interchangeable, so scenarios that differ only by swapping them ar
 import itertools
 import random
 from collections.abc import Iterator, Sequence
+from typing import override
 
 import msgspec
-from typing_extensions import override
 
 from consensus.protocol.effects import Now, Persist
 from consensus.protocol.messages import (
@@ -82,7 +82,7 @@ def sample(n: int, count: int, seed: int, views: int = VIEWS) -> Iterator[TwinsS
 class TwinPair(NodePair[CounterNode]):
     """A Byzantine host that runs two independent counter nodes with the same key, and no disk."""
 
-    def __init__(self, context: AdversaryContext, partitions: "PartitionSchedule") -> None:
+    def __init__(self, context: AdversaryContext, partitions: PartitionSchedule) -> None:
         """Use the node in `context` as the first twin, and create the second."""
         assert isinstance(context.node, CounterNode), "the Twins test requires counter nodes"
         second = CounterNode(context.validators, context.index, context.key, context.verify, Disk())

@@ -296,7 +296,8 @@ def test_installer_provides_working_programs(line: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("line", commands_starting_with(MAKE))
 def test_make_target_succeeds_in_an_installed_environment(line: str, tmp_path: Path) -> None:
     (tmp_path / "bin").symlink_to(SCRIPTS)
-    (tmp_path / ".runtime").touch()  # Tells make that the dependencies are installed.
+    for stamp in ".python", ".runtime":  # They tell make that everything is installed.
+        (tmp_path / stamp).touch()
     # The suite cannot run inside itself. `make dist` would install packages into this environment,
     # so `make test-dist` is what builds the file and plays with it.
     dry_run = "n" if line.startswith(("make test", "make dist")) else ""

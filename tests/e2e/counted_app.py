@@ -8,12 +8,11 @@ import os
 import sys
 import threading
 from functools import partial
-from typing import Any
+from typing import Any, override
 
 import psutil
 import trio
 import zeroconf
-from typing_extensions import override
 
 from node.__main__ import main
 from node.app import demo_table, home, nearby

@@ -14,11 +14,10 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 from urllib.error import HTTPError
 from urllib.request import Request, urlopen
 
-from typing_extensions import override
 from websockets.sync.client import ClientConnection, connect
 
 from tests.harness.hangs import TIMEOUT_SECONDS
@@ -92,8 +91,8 @@ class Tab(ABC):
 
     def find(self, selector: str, text: str = "") -> dict[str, int] | None:
         """Return the position of a visible element whose text starts with `text`, or None."""
-        point: dict[str, int] | None
-        point = self.evaluate(f"({FIND_JS})(...{json.dumps([selector, text])})")
+        script = f"({FIND_JS})(...{json.dumps([selector, text])})"
+        point: dict[str, int] | None = self.evaluate(script)
         return point
 
     def wait_for(self, selector: str, text: str = "") -> dict[str, int]:

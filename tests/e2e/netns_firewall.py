@@ -12,10 +12,10 @@ import subprocess
 import sys
 from contextlib import ExitStack
 from pathlib import Path
+from typing import override
 
 import msgspec
 from playwright.sync_api import Browser, Page, expect, sync_playwright
-from typing_extensions import override
 
 from node.network.invite import format_invite, parse_invite
 from node.storage.config import DataDir, write_config

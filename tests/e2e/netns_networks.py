@@ -12,12 +12,12 @@ from collections.abc import Callable, Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
+from typing import override
 from urllib.request import ProxyHandler, build_opener, install_opener
 
 import pytest
 import trio
 from playwright.sync_api import expect, sync_playwright
-from typing_extensions import override
 
 from node.errors import OperatorError
 from node.network.invite import Invite

@@ -10,12 +10,11 @@ from contextlib import ExitStack, closing
 from functools import partial
 from pathlib import Path
 from statistics import median_low
-from typing import Any
+from typing import Any, override
 from urllib.parse import urlsplit
 from urllib.request import urlopen
 
 import pytest
-from typing_extensions import override
 
 from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.ports import free_address
@@ -27,7 +26,7 @@ from tests.node.web.live_client import LiveClient
 POLL_SECONDS = 0.07
 SAMPLES = 5
 REPETITIONS = 3
-Rounds = Generator[None, None, None]
+Rounds = Generator[None]
 """An activity sets up its apps, and then yields after each round, always in the same state."""
 
 

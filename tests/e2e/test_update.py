@@ -10,11 +10,11 @@ import subprocess
 import sys
 import tempfile
 from pathlib import Path
+from typing import override
 from urllib.parse import urljoin
 
 import pytest
 from playwright.sync_api import expect
-from typing_extensions import override
 
 from node.app.servers import OTHER_VERSION
 from node.results.result_store import ResultStore

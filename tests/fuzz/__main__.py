@@ -27,7 +27,7 @@ import msgspec
 try:
     import atheris
 except ImportError:
-    sys.exit("atheris is not installed: it needs x86-64 Linux and Python 3.11 to 3.14")
+    sys.exit("atheris is not installed: it needs x86-64 Linux and Python 3.14")
 
 INSTRUMENTED = ["consensus", "transport", "node"]
 

@@ -12,20 +12,17 @@ from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, Generic, TypeVar
+from typing import Any, override
 
 import pytest
 import trio
 from msgspec import msgpack
 from trio.testing import MockClock
-from typing_extensions import override
 
 from netsim.model.host import WALL_MS_START
 from node.network import upnp
 from node.network.interfaces import reserve_port
 from transport.base import Address
-
-T = TypeVar("T")
 
 AUTOJUMP_SECONDS = 0 if sys.platform == "linux" else 0.02
 """Real time without I/O before virtual time jumps. Linux delivers loopback packets at once."""
@@ -36,7 +33,7 @@ TEMPORARY_ROOT = "/dev/shm" if os.access("/dev/shm", os.W_OK) else None
 
 
 @dataclass(frozen=True)
-class Target(Generic[T]):
+class Target[T]:
     """Feeds inputs to one parser and to the code behind it.
 
     Attributes:
@@ -50,7 +47,7 @@ class Target(Generic[T]):
 
     schema: type[T]
     seeds: Callable[[], Iterable[T]]
-    feed: Callable[[T, "Sandbox"], bool]
+    feed: Callable[[T, Sandbox], bool]
     weight: int = 1
 
     def decode(self, data: bytes) -> T:
@@ -114,7 +111,7 @@ class Sandbox:
     host: str = field(default_factory=_loopback_host)
     reachable: set[tuple[str, int]] = field(default_factory=set)
 
-    def run_async(self, main: Callable[[], Awaitable[T]]) -> T:
+    def run_async[T](self, main: Callable[[], Awaitable[T]]) -> T:
         """Run `main` in virtual time. Work for threads runs inline, so that no time passes."""
         clock = MockClock(autojump_threshold=AUTOJUMP_SECONDS)
 
@@ -135,7 +132,7 @@ class Sandbox:
         )
         return trio.run(run_main, clock=clock)
 
-    def _confined(self, method: Callable[..., T]) -> Callable[..., T]:
+    def _confined[T](self, method: Callable[..., T]) -> Callable[..., T]:
         def call(*arguments: Any) -> T:
             match arguments[-1]:
                 # Without Unix sockets, trio and nodes use loopback ports. Fuzzing runs on Linux.

@@ -1,8 +1,7 @@
 """A simulated craps table that a test or a benchmark plays step by step."""
 
 from collections.abc import Callable, Mapping, Sequence
-
-from typing_extensions import override
+from typing import override
 
 from consensus.crypto.signing import (
     Domain,
@@ -77,7 +76,7 @@ class CrapsCluster(ReplicaCluster):
         make_network: Callable[..., ScriptedNetwork] | None = None,
         begin: bool = True,
         with_descriptor: bool = False,
-        follows: "tuple[CrapsCluster, Descriptor] | None" = None,
+        follows: tuple[CrapsCluster, Descriptor] | None = None,
     ) -> None:
         """Create and boot the table. `ReplicaCluster` describes the other arguments.
 
@@ -135,7 +134,7 @@ class CrapsCluster(ReplicaCluster):
         elif isinstance(effect, StateSyncCompleted):
             self.state_synced.append(host)
 
-    def _inherit_members(self, earlier: "CrapsCluster", descriptor: Descriptor) -> Digest:
+    def _inherit_members(self, earlier: CrapsCluster, descriptor: Descriptor) -> Digest:
         """Reuse the founders' keys from the `earlier` table, and return this table's chain id."""
         hosts = {earlier.identity_of(host): host for host in range(len(earlier.replicas))}
         founders = [hosts[member.identity] for member in descriptor.members]

@@ -13,7 +13,7 @@ import time
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, suppress
 from pathlib import Path
-from typing import Any, Literal, TypeAlias, TypeVar
+from typing import Any, Literal, TypeAlias
 
 import trio
 
@@ -50,7 +50,6 @@ table ip home {{
 """
 _DELAYED_TABLE = 100
 """The routing table for packets that have passed through the delay."""
-T = TypeVar("T")
 
 
 def run_in_namespace(pid: int, command: str, stdin: str | None = None) -> None:
@@ -77,7 +76,7 @@ def new_namespace() -> Iterator[int]:
             holder.kill()
 
 
-def wait_for(condition: Callable[[], T | None], description: str) -> T:
+def wait_for[T](condition: Callable[[], T | None], description: str) -> T:
     """Poll until `condition` returns a true value, and return it. Raises `TimeoutError`."""
     deadline = time.monotonic() + TIMEOUT_SECONDS
     while not (result := condition()):
@@ -90,7 +89,7 @@ def wait_for(condition: Callable[[], T | None], description: str) -> T:
 class Home:
     """A computer behind a NAT router. `prefix` runs a command on the computer."""
 
-    def __init__(self, internet: "Internet", nat: Nat) -> None:
+    def __init__(self, internet: Internet, nat: Nat) -> None:
         """Create the computer and connect it. Use `Internet.add_home` instead."""
         self._internet, self._nat = internet, nat
         self._computer = internet.stack.enter_context(new_namespace())
@@ -176,7 +175,7 @@ class Player:
 
         return wait_for(search, f"{pattern!r} in the output of {self.name}")[0]
 
-    def call(self, request: Callable[[ControlClient], Awaitable[T]]) -> T:
+    def call[T](self, request: Callable[[ControlClient], Awaitable[T]]) -> T:
         """Send a request through the node's control socket, and return the reply."""
 
         async def send() -> T:
@@ -209,7 +208,7 @@ class Player:
             return {peer["name"]: peer for peer in peers if peer["transport"]}
         return {}
 
-    def wait_for_link(self, other: "Player", *transports: str) -> dict[str, Any]:
+    def wait_for_link(self, other: Player, *transports: str) -> dict[str, Any]:
         """Wait for a link to `other` over one of `transports`, or over any, and return it."""
 
         def find() -> dict[str, Any] | None:

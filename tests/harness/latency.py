@@ -4,10 +4,10 @@ import statistics
 import tempfile
 from collections import defaultdict
 from pathlib import Path
+from typing import override
 
 import trio
 import trio.testing
-from typing_extensions import override
 
 from netsim.model.environment import deterministic_environment
 from netsim.scenario.parse import parse_scenario

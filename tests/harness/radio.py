@@ -43,7 +43,7 @@ class Radio:
     is_in_range: Callable[[int, int], bool]
     nursery: trio.Nursery
     rng: random.Random
-    adapters: list["Adapter"] = field(default_factory=list)
+    adapters: list[Adapter] = field(default_factory=list)
     bytes_sent: int = 0
 
 
@@ -52,16 +52,16 @@ class Advertisement:
     """An adapter that a scan has found."""
 
     service_uuid: str
-    adapter: "Adapter"
+    adapter: Adapter
 
 
 class Connection:
     """One end of a connection, with the attributes of `BleConnection` that a stream uses."""
 
     chunk_bytes = CHUNK_BYTES_MAX
-    other: "Connection"
+    other: Connection
 
-    def __init__(self, adapter: "Adapter", remote: str, first_event_at: float) -> None:
+    def __init__(self, adapter: Adapter, remote: str, first_event_at: float) -> None:
         """Add the connection to `adapter`. `other` must be set before it is used."""
         self.adapter, self.remote = adapter, remote
         self.incoming = deque[bytes]()

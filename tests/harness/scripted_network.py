@@ -3,8 +3,7 @@
 import random
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field
-
-from typing_extensions import override
+from typing import override
 
 from consensus.protocol.effects import (
     Committed,

@@ -103,7 +103,7 @@ class Authority:
         )
         for extension in critical:
             builder = builder.add_extension(extension, critical=True)
-        # Python 3.13 and newer refuse a certificate without key identifiers.
+        # Python refuses a certificate without key identifiers.
         for identifier in (
             x509.SubjectKeyIdentifier.from_public_key(key.public_key()),
             x509.AuthorityKeyIdentifier.from_issuer_public_key(self._key.public_key()),
@@ -125,7 +125,7 @@ class Server:
 
     address: Address
     url: str
-    process: "subprocess.Popen[bytes]"
+    process: subprocess.Popen[bytes]
     log: Path
 
     def kill(self) -> None:

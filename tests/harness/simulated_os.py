@@ -11,12 +11,11 @@ import subprocess
 import threading
 import time
 from collections.abc import Awaitable, Callable
-from typing import Any, NoReturn, TypeVar
+from typing import Any, NoReturn, override
 from unittest.mock import patch
 
 import trio
 from trio.testing import MockClock
-from typing_extensions import override
 
 from netsim.model.determinism import NondeterminismError, patch_in_thread
 from netsim.model.distributions import DurationDistribution
@@ -31,8 +30,6 @@ LATENCIES = "uniform(0ms,1ms)", "uniform(1ms,8ms)", "exp(20ms)"
 """The one-way delays of a cable, of good Wi-Fi and of bad Wi-Fi. Each run draws one of them."""
 RUN_SECONDS_MAX = 2 * 3_600
 """The simulated time after which a run is taken to hang."""
-
-Result = TypeVar("Result")
 
 
 class _Network(VirtualNetwork):
@@ -78,7 +75,7 @@ def simulated_network() -> VirtualNetwork:
     return network
 
 
-def run_simulated(
+def run_simulated[Result](
     main: Callable[[], Awaitable[Result]], seed: str, *, is_fast: bool = False
 ) -> Result:
     """Run `main` on host 0 of a new simulated network, and return its result.

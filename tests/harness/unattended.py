@@ -39,7 +39,7 @@ class UnattendedServer:
         link: The link that leads there.
     """
 
-    def __init__(self, process: "subprocess.Popen[str]", data_dir: DataDir) -> None:
+    def __init__(self, process: subprocess.Popen[str], data_dir: DataDir) -> None:
         """Wait until the process has printed its link."""
         self.process = process
         secret = self.next_secret()

@@ -16,7 +16,7 @@ from tests.mutation.targets import AREAS, FILTERS, REASONS, ROOT, instrument_mod
 PYTEST = (
     sys.executable, "-m", "pytest", "-q", "--tb=short", "-m", "not browser and not namespace",
     "-p", "tests.mutation.plugin", "-p", "no:xdist", "-p", "no:cacheprovider",
-    # From Python 3.12 on, `fork` warns about trio's idle threads. The child starts its own.
+    # `fork` warns about trio's idle threads. The child starts its own.
     "-W", "ignore:This process:DeprecationWarning",
 )  # fmt: skip
 """The command of a worker."""

@@ -13,11 +13,7 @@ import ast
 from collections.abc import Collection, Sequence
 from copy import deepcopy
 from dataclasses import dataclass, field
-from typing import TypeVar
-
-from typing_extensions import override
-
-Value = TypeVar("Value")
+from typing import override
 
 
 @dataclass
@@ -27,7 +23,7 @@ class Probe:
     disabled: str = ""
     fired: set[str] = field(default_factory=set)
 
-    def rejects(self, check: str, value: Value) -> Value | bool:
+    def rejects[Value](self, check: str, value: Value) -> Value | bool:
         """Wrap a condition that rejects when true. Return `value`, or False if it is disabled."""
         if check == self.disabled:
             return False
@@ -35,7 +31,7 @@ class Probe:
             self.fired.add(check)
         return value
 
-    def accepts(self, check: str, value: Value) -> Value | bool:
+    def accepts[Value](self, check: str, value: Value) -> Value | bool:
         """Wrap a condition that rejects when false. Return `value`, or True if it is disabled."""
         if check == self.disabled:
             return True

@@ -18,11 +18,11 @@ from importlib.machinery import ModuleSpec, SourceFileLoader
 from importlib.util import spec_from_file_location
 from pathlib import Path
 from types import CodeType, ModuleType
+from typing import override
 
 import pytest
 from _pytest.runner import runtestprotocol
 from hypothesis import Phase, settings
-from typing_extensions import override
 
 from tests.mutation.checks import Probe
 from tests.mutation.targets import FILTERS, ROOT, instrument_module
@@ -202,7 +202,7 @@ class _Worker:
 
 
 @pytest.hookimpl(wrapper=True)
-def pytest_load_initial_conftests() -> Generator[None, None, None]:
+def pytest_load_initial_conftests() -> Generator[None]:
     """Instrument the modules, before `conftest.py` imports them."""
     sys.meta_path.insert(0, _InstrumentingLoader)
     return (yield)

@@ -3,9 +3,7 @@
 from collections import deque
 from collections.abc import Sequence
 from types import SimpleNamespace
-from typing import Any, TypeAlias
-
-from typing_extensions import override
+from typing import Any, TypeAlias, override
 
 from consensus.protocol.effects import LogRecord, Now
 from node.replica.effects import PeerId, ReplicaEffect, Submission

@@ -40,7 +40,7 @@ _verify = cache(verify)
 class MovingGame:
     """One table of the game. At the first, all three sit, and Ben has the dice and a line bet."""
 
-    def __init__(self, table: Table | None = None, earlier: "MovingGame | None" = None) -> None:
+    def __init__(self, table: Table | None = None, earlier: MovingGame | None = None) -> None:
         self.table = table or build_signed_table(KEYS, encode_params(PARAMS), nicknames=NAMES)
         self.earlier = earlier
         self.replicas: dict[int, Replica] = {}
@@ -107,7 +107,7 @@ class MovingGame:
 
     def move(
         self, *founders: int, barred: Sequence[int] = (), checkpoint: Checkpoint | None = None
-    ) -> "MovingGame":
+    ) -> MovingGame:
         """Return the next table, which has no block yet. It starts from Ben's checkpoint."""
         checkpoint = checkpoint or self.checkpoint()
         members = [member_of(KEYS[host], NAMES[host]) for host in founders]

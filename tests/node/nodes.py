@@ -68,7 +68,7 @@ async def run_node(
     table: Table,
     keys: Keys,
     config: Config = LOOPBACK_CONFIG,
-    task_status: "trio.TaskStatus[Node]" = trio.TASK_STATUS_IGNORED,
+    task_status: trio.TaskStatus[Node] = trio.TASK_STATUS_IGNORED,
     *,
     options: NodeOptions | None = None,
 ) -> None:

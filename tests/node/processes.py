@@ -6,11 +6,10 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import pytest
 import trio
-from typing_extensions import override
 
 from node.control.control_socket import open_control
 from node.control.requests import CloseTable
@@ -66,9 +65,7 @@ def start(*args: object, **options: Any) -> Process:
     return Process(command(*args), encoding="utf-8", **{"cwd": ROOT, **pipes, **options})
 
 
-def spawn_on_terminal(
-    argv: list[str], term: str = "xterm"
-) -> "tuple[subprocess.Popen[bytes], int]":
+def spawn_on_terminal(argv: list[str], term: str = "xterm") -> tuple[subprocess.Popen[bytes], int]:
     """Start a process on a new terminal of type `term`, and return it and the terminal's other end.
 
     `pty.fork` is unsafe, because pytest has threads.

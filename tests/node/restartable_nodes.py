@@ -34,7 +34,7 @@ class RestartableNode:
         store_new_table(self.data_dir, self.table)
         self.scope = trio.CancelScope()
 
-    async def run(self, task_status: "trio.TaskStatus[Node]" = trio.TASK_STATUS_IGNORED) -> None:
+    async def run(self, task_status: trio.TaskStatus[Node] = trio.TASK_STATUS_IGNORED) -> None:
         self.scope = trio.CancelScope()
         with self.scope:
             async with running_node(self.data_dir, self.table, self.keys) as node:

@@ -26,7 +26,7 @@ from tests.harness.ports import free_address, free_ports, on_host_of
 
 TIMEOUT_SECONDS = 180
 POLL_SECONDS = 0.25
-_CURRENT: ContextVar["Command"] = ContextVar("command")
+_CURRENT: ContextVar[Command] = ContextVar("command")
 
 
 class Command:

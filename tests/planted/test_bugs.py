@@ -5,11 +5,10 @@ These tests cover the bugs that are found quickly. `make planted-bugs` covers al
 
 from inspect import Parameter, signature
 from types import FunctionType
-from typing import Any
+from typing import Any, override
 
 import pytest
 from click.testing import CliRunner
-from typing_extensions import override
 
 from netsim.checkers.rules import RULES
 from netsim.runner.patcher import Patcher

@@ -2,12 +2,11 @@
 
 from collections.abc import Callable
 from functools import partial
-from typing import get_args
+from typing import get_args, override
 
 import cbor2
 import pytest
 from msgspec.structs import astuple, replace
-from typing_extensions import override
 
 from consensus.beacon.state import PendingRoll, _DealerState
 from consensus.encoding import INT_MAX, DecodeError, digest, encode

@@ -2,10 +2,10 @@
 
 from collections import defaultdict
 from functools import partial
+from typing import override
 
 import pytest
 import trio
-from typing_extensions import override
 
 from netsim.model.process import PROCESS
 from netsim.runner.simulate import simulate

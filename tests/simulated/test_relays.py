@@ -3,7 +3,6 @@
 from collections import Counter
 from collections.abc import Awaitable, Callable
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
@@ -39,10 +38,9 @@ rate = 25
 """
 IDLE = 'kind = "idle"'
 FAILOVER_SECONDS = 3
-T = TypeVar("T")
 
 
-def run_table(
+def run_table[T](
     root: Path, nodes: int, workload: str, script: Callable[[NodeTierRun], Awaitable[T]]
 ) -> T:
     """Run a table, and return the result of `script`, which starts after 5 s.

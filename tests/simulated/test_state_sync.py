@@ -152,7 +152,7 @@ class SyncSource:
         trusted = TrustedEpoch(context.chain_id, 0, validators, 0, base.hash)
         return StateSync(context, trusted, linked)
 
-    def respond(self, data: bytes) -> "Reply":
+    def respond(self, data: bytes) -> Reply:
         """Return an honest peer's response to a request frame."""
         match parse_frame(data)[1]:
             case GetAnchor() as request:
@@ -165,7 +165,7 @@ class SyncSource:
             case other:
                 raise AssertionError(f"unexpected request {other}")
 
-    def next_response(self, sync: StateSync, now_ms: int = 0) -> "tuple[int, Reply]":
+    def next_response(self, sync: StateSync, now_ms: int = 0) -> tuple[int, Reply]:
         """Return the peer for the sync's next request, and an honest response to it."""
         request = sync.next_request(now_ms)
         assert request is not None

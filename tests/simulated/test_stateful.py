@@ -6,7 +6,7 @@ saved as a scenario file that `netsim run` reproduces exactly.
 
 import os
 from pathlib import Path
-from typing import ClassVar
+from typing import ClassVar, override
 
 import pytest
 from click.testing import CliRunner
@@ -20,7 +20,6 @@ from hypothesis.stateful import (
     run_state_machine_as_test,
 )
 from msgspec.structs import replace
-from typing_extensions import override
 
 from netsim.cli import cli
 from netsim.model.determinism import determinism_guard

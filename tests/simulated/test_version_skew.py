@@ -2,9 +2,9 @@
 
 from itertools import pairwise
 from random import Random
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from consensus.crypto.signing import Envelope, KeyId, build_envelope
 from consensus.encoding import DecodeError, decode_as, encode

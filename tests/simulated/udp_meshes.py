@@ -32,7 +32,7 @@ class UdpMesh:
             for other in self.peers:
                 peer.set_addresses(other, str(other.address))
 
-    async def run(self, scenario: Callable[["UdpMesh"], Awaitable[None]]) -> None:
+    async def run(self, scenario: Callable[[UdpMesh], Awaitable[None]]) -> None:
         """Start all peers, wait until every link is up, then run `scenario`."""
         trio.socket.set_custom_socket_factory(self.network)
         with self.network.patch_udp():

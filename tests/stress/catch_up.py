@@ -12,8 +12,7 @@ import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from random import Random
-
-from typing_extensions import override
+from typing import override
 
 from consensus.protocol.effects import Send
 from consensus.protocol.messages import FrameType

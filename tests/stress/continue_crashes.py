@@ -141,7 +141,7 @@ class StalledTable:
         """Create the data directories of three nodes under `root`, for `open_stalled_table`."""
         self._root = root
         self._table, data_dirs = create_data_dirs([root / name for name in "abc"], PARAMS)
-        *self._nodes, self._lost = map(_Node, data_dirs, servers)
+        *self._nodes, self._lost = map(_Node, data_dirs, servers, strict=False)
         self._stacks: dict[bytes, int] = {}
         self._heights: list[int] = []
         self._is_stopping = False

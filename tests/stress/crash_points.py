@@ -11,9 +11,9 @@ points. `tests/stress/continue_crashes.py` covers the move to the next table.
 from collections import Counter
 from collections.abc import Callable, Mapping
 from pathlib import Path
+from typing import override
 
 import trio
-from typing_extensions import override
 
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.tiers.process.run import ManagedNode

@@ -22,10 +22,9 @@ from contextlib import asynccontextmanager, closing, suppress
 from dataclasses import dataclass
 from pathlib import Path
 from random import Random
-from typing import Literal, NamedTuple, TypeAlias
+from typing import Literal, NamedTuple, TypeAlias, override
 
 import trio
-from typing_extensions import override
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as

@@ -11,9 +11,9 @@ from collections.abc import Collection, Iterator, Sequence
 from contextlib import contextmanager
 from functools import lru_cache, partial
 from random import Random
+from typing import override
 
 from msgspec.structs import replace
-from typing_extensions import override
 
 from consensus.crypto.signing import key_id, parse_envelope
 from consensus.encoding import decode_as
@@ -128,7 +128,7 @@ class GroupNode:
         player: The decisions of this node's player. They are checked only if the node `is_honest`.
     """
 
-    def __init__(self, cluster: "GroupCluster", keys: Keys, name: str) -> None:
+    def __init__(self, cluster: GroupCluster, keys: Keys, name: str) -> None:
         """Create a simulated computer that is at no table and has approved no other device."""
         self.cluster, self.keys, self.name = cluster, keys, name
         self.own = Computer(member_of(keys, name))
@@ -524,7 +524,7 @@ class GroupNode:
 
     # The presences.
 
-    def presence_for(self, other: "GroupNode") -> Presence:
+    def presence_for(self, other: GroupNode) -> Presence:
         """Return this node's true status message for `other`, and check a signature in it."""
         link = self._link(other.identity, *self.heard.get(other.identity, (other.chain_id, None)))
         now = self.situation

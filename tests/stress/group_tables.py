@@ -170,7 +170,7 @@ class GroupDisk:
         mark = self.marks.get(table.chain_id) or Signatures(identity=identity)
         return replace(mark, void=self.void.get(game_of(table), ()))
 
-    def backup(self) -> "GroupDisk":
+    def backup(self) -> GroupDisk:
         """Return a copy. Like `SignatureStore`, it treats each signature in it as binding."""
         marks = {key: mark.leave() for key, mark in self.marks.items() if mark.has_left}
         return GroupDisk(self.roster, self.table, marks, dict(self.void))

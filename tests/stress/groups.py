@@ -12,7 +12,6 @@ from contextlib import suppress
 from copy import deepcopy
 from itertools import product
 from random import Random
-from typing import TypeVar
 
 from msgspec.structs import replace
 
@@ -43,7 +42,6 @@ from tests.stress.group_cluster import (
 )
 from tests.stress.group_tables import GroupDisk, GroupTable, game_of
 
-T = TypeVar("T")
 HONEST, HOSTILE = ("Ann", "Bob", "Cy", "Dan"), ("Mal", "Max", "Moe")
 OTHER_TERMS = Terms("friday", encode_params(GameParams(rake_bp=100, join_rule=JoinRule.OPEN)))
 EVENTS = 500
@@ -109,7 +107,7 @@ class GroupRun:
     def _chance(self, probability: float) -> bool:
         return self._random.random() < probability
 
-    def _some(self, items: Sequence[T], share: float) -> list[T]:
+    def _some[T](self, items: Sequence[T], share: float) -> list[T]:
         return [item for item in items if self._chance(share)]
 
     # Honest players and accidents.

@@ -61,7 +61,7 @@ class MemoryCarrier:
         self._unsent += tuple(frames)
         try:
             self._sending.send_nowait(self._unsent)
-        except (trio.WouldBlock, trio.ClosedResourceError, trio.BrokenResourceError):
+        except trio.WouldBlock, trio.ClosedResourceError, trio.BrokenResourceError:
             return False
         self._unsent = ()
         return True

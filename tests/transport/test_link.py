@@ -6,13 +6,13 @@ import os
 import re
 from collections.abc import Callable, Sequence
 from functools import partial
+from typing import override
 
 import pytest
 import trio
 import trio.testing
 from msgspec.structs import replace
 from trio.testing import MockClock
-from typing_extensions import override
 
 from node.storage.keystore import Keys
 from tests.transport.links import (

@@ -339,7 +339,7 @@ async def forward(
         try:
             while data := await upstream.receive_some():
                 await stream.send_all(data)
-        except (trio.BrokenResourceError, trio.ClosedResourceError):
+        except trio.BrokenResourceError, trio.ClosedResourceError:
             pass
         await trio.aclose_forcefully(stream)
 
@@ -351,7 +351,7 @@ async def forward(
             for frame in await incoming.receive_frames():
                 seen.append(frame)
                 await upstream.send_all(join_frames(tamper(seen)))
-    except (LinkClosed, trio.BrokenResourceError):
+    except LinkClosed, trio.BrokenResourceError:
         await trio.aclose_forcefully(upstream)
 
 
@@ -415,7 +415,7 @@ async def test_tampering_by_a_man_in_the_middle_closes_the_link_immediately(
             await link.receive()
             await link.receive()
             raise AssertionError("the tampered stream was accepted")
-        except (LinkClosed, LinkRefused):
+        except LinkClosed, LinkRefused:
             pass
         await wait_until(lambda: counters.faults[fault] == 1)
         assert received in ([], [b"first"], [b"first", b"second"])

@@ -3,12 +3,11 @@
 import math
 import socket
 import struct
-from typing import Any
+from typing import Any, override
 
 import pytest
 import trio
 from trio.testing import MockClock
-from typing_extensions import override
 
 from transport import stream_carrier
 from transport.link import COUNT_BYTES

@@ -14,7 +14,7 @@ from packaging.requirements import Requirement
 
 from tests.node.processes import ROOT
 
-PYTHON_VERSION = "3.12"
+PYTHON_VERSION = (ROOT / ".python-version").read_text().strip()
 DIRECTORY = ROOT / ".venv" / "windows"
 """Holds everything that is installed here, about 1.5 GB."""
 CPYTHON, PREFIX = DIRECTORY / "cpython", DIRECTORY / "prefix"

@@ -429,7 +429,7 @@ def _cluster_status(terms: Terms, removed: Entry) -> ClusterStatus:
         AddressRule("203.0.113.7", "blocked"),
     )  # fmt: skip
     return ClusterStatus(
-        digest("golden", b"proof"), tuple(map(Decision, range(4), choices)),
+        digest("golden", b"proof"), tuple(map(Decision, range(4), choices, strict=False)),
         (SharedAddress("203.0.113.7", NAMES[:2], 3, 1),), 1, (12,),
     )  # fmt: skip
 

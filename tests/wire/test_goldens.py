@@ -8,7 +8,7 @@ import hashlib
 import json
 import random
 import re
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
@@ -55,11 +55,11 @@ from node.replica.membership import verify_join_request
 from node.replica.mempool import ActionBody
 from node.storage.keystore import verify_link_signature
 from node.storage.table_file import SignedTable, is_accepted_by
+from tests.wire.cddl import CDDL, matches_rule
 from tests.wire.goldens import EPOCH, GROUPS, ExampleTable, Golden, all_goldens, example_table
 
 ROOT = Path(__file__).parents[2]
 DATA = ROOT / "tests/data/wire"
-CDDL = (ROOT / "docs/bitcraps.cddl").read_text(encoding="utf-8")
 NON_REPLICA_FRAME_TYPES = {FrameType.PEER_ADDRS}
 """Frame types that the network layer handles, and that a replica must reject."""
 ABBREVIATED_BYTES = 72
@@ -195,31 +195,17 @@ def test_protocol_document_lists_every_frame_type_with_its_number() -> None:
 # The CDDL schema.
 
 
-def cddl_validator(rule: str) -> Callable[[bytes], None]:
-    """Return a function that raises if CBOR data does not match the CDDL rule."""
-    pycddl = pytest.importorskip("pycddl")
-    schema = pycddl.Schema(f"start = {rule}\n{CDDL}")
-    validate: Callable[[bytes], None] = schema.validate_cbor
-    return validate
-
-
 @pytest.mark.slow
 @pytest.mark.parametrize("name", GOLDENS)
 def test_cddl_rule_accepts_its_golden_example_and_rejects_altered_fields(name: str) -> None:
     golden = GOLDENS[name]
-    validate = cddl_validator(golden.rule)
-    validate(golden.body)
+    assert matches_rule(golden.rule, golden.body)
     if golden.rule == "envelope":  # envelopes contain a map, which `decode` rejects
         return
     fields = decode(golden.body)
     assert isinstance(fields, list)
-    invalid_values: list[object] = [[1.5, *fields[1:]], [*fields[:-1], -1]]
-    # pycddl does not check the length of an array that has one field or only array fields.
-    if len(fields) > 1 and not all(isinstance(field, tuple | list) for field in fields):
-        invalid_values += [[*fields, 0], fields[:-1]]
-    for other in invalid_values:
-        with pytest.raises(Exception, match="validating"):
-            validate(cbor2.dumps(other))
+    for other in [1.5, *fields[1:]], [*fields[:-1], -1], [*fields, 0], fields[:-1]:
+        assert not matches_rule(golden.rule, cbor2.dumps(other)), other
 
 
 def boundary_values(kind: msgspec.inspect.Type) -> list[object]:
@@ -239,8 +225,6 @@ def boundary_values(kind: msgspec.inspect.Type) -> list[object]:
 @pytest.mark.parametrize("name", [name for name, golden in GOLDENS.items() if golden.schema])
 def test_python_schema_and_cddl_rule_agree_on_integer_and_length_limits(name: str) -> None:
     golden = GOLDENS[name]
-    validate = cddl_validator(golden.rule)
-    validation_error: type[Exception] = pytest.importorskip("pycddl").ValidationError
     fields = decode(golden.body)
     described = msgspec.inspect.type_info(golden.schema)
     assert isinstance(fields, list)
@@ -253,13 +237,8 @@ def test_python_schema_and_cddl_rule_agree_on_integer_and_length_limits(name: st
                 by_schema = True
             except msgspec.ValidationError:
                 by_schema = False
-            try:
-                validate(data)
-                by_rule = True
-            except validation_error:
-                by_rule = False
             summary = value if isinstance(value, int) else f"{len(str(value))} bytes"
-            assert by_rule == by_schema, f"{field.name} = {summary}"
+            assert matches_rule(golden.rule, data) == by_schema, f"{field.name} = {summary}"
 
 
 def test_cddl_has_no_missing_or_unused_rule_and_no_field_named_like_a_rule() -> None:
@@ -402,7 +381,7 @@ def test_flipped_bit_in_a_signed_message_fails_verification(name: str) -> None:
     for flipped in bit_flips(data):
         try:
             accepted = is_authentic(example, golden, flipped)
-        except (DecodeError, ValueError):
+        except DecodeError, ValueError:
             continue
         assert not accepted, flipped.hex()
 

@@ -321,7 +321,7 @@ class Bluetooth:
             try:
                 accept_sender.send_nowait(connection)
             # The accept queue is full or closed.
-            except (trio.WouldBlock, trio.ClosedResourceError):
+            except trio.WouldBlock, trio.ClosedResourceError:
                 connection.close_after(0)
 
         self._thread.loop.call_soon_threadsafe(server.add_listener, service_uuid, enqueue)

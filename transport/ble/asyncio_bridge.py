@@ -9,9 +9,9 @@ import logging
 from collections import deque
 from collections.abc import Awaitable, Callable, Hashable
 from contextlib import suppress
+from typing import override
 
 import trio
-from typing_extensions import override
 
 from transport.asyncio_thread import AsyncioThread
 from transport.base import MonitoredPath, PathInfo
@@ -42,7 +42,7 @@ class ConnectedDevice:
         task: Ends when the device has been disconnected.
     """
 
-    def __init__(self, devices: "dict[str, ConnectedDevice]", address: str) -> None:
+    def __init__(self, devices: dict[str, ConnectedDevice], address: str) -> None:
         """Create the device's state, and keep it in `devices` until the device is disconnected."""
         self.address = address
         self.users = set[object]()
@@ -72,7 +72,7 @@ class ConnectedDevice:
             if isinstance(user, BleConnection):
                 user.close()
 
-    async def _run(self, devices: "dict[str, ConnectedDevice]") -> None:
+    async def _run(self, devices: dict[str, ConnectedDevice]) -> None:
         try:
             await self._unused.wait()
             await self._disconnect()

@@ -116,7 +116,7 @@ class GroupCipher:
                 end += _SEGMENT.size + size
                 data = plaintext[end - size : end]
                 segments.append(Segment(flags, destination, source, offset, read, data))
-        except (InvalidTag, ValueError, struct.error):  # ValueError: the nonce is incomplete.
+        except InvalidTag, ValueError, struct.error:  # ValueError: the nonce is incomplete.
             return None
         if end > len(plaintext):
             return None

@@ -326,7 +326,7 @@ async def connect_broker(url: BrokerUrl) -> AsyncIterator[BrokerSession]:
         raise failure
 
 
-async def _run_shielded_nursery(task_status: "trio.TaskStatus[trio.Nursery]") -> None:
+async def _run_shielded_nursery(task_status: trio.TaskStatus[trio.Nursery]) -> None:
     async with trio.open_nursery() as nursery:
         nursery.cancel_scope.shield = True
         task_status.started(nursery)

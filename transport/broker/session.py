@@ -7,10 +7,8 @@ import enum
 from collections.abc import Callable
 from contextlib import AbstractAsyncContextManager
 from dataclasses import dataclass, field
-from typing import Protocol
+from typing import Protocol, override
 from urllib.parse import unquote, urlsplit
-
-from typing_extensions import override
 
 from transport.base import Address, parse_address
 

@@ -56,7 +56,7 @@ class WebSocketClient:
             except StopIteration as parsed:
                 reply: Response = parsed.value
                 return reply
-            except (ValueError, EOFError):
+            except ValueError, EOFError:
                 break
         raise InvalidMessage("the reply is malformed or too long")
 

@@ -15,9 +15,9 @@ from contextlib import closing
 from contextvars import copy_context
 from dataclasses import dataclass, field
 from functools import partial
+from typing import override
 
 import trio
-from typing_extensions import override
 
 from transport import features
 from transport.base import PACKED_ADDRESS_BYTES, Address, PathInfo, pack_address

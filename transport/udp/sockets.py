@@ -86,7 +86,7 @@ class UdpSocket:
         for _ in range(BATCH_DATAGRAMS):
             try:
                 datagram, source = self._socket.recvfrom(_READ_BYTES)
-            except (ConnectionRefusedError, ConnectionResetError):
+            except ConnectionRefusedError, ConnectionResetError:
                 # Windows reports a closed port as a reset, even on a socket that is not connected.
                 self.refused = self._is_connected
             except OSError:
@@ -141,7 +141,7 @@ class UdpSocket:
             control = socket.IPPROTO_IPV6, socket.IPV6_PKTINFO, info
         else:
             info = bytes(4) + socket.inet_pton(socket.AF_INET, called_host) + bytes(4)
-            control = socket.IPPROTO_IP, features.IP_PKTINFO, info
+            control = socket.IPPROTO_IP, socket.IP_PKTINFO, info
         with suppress(OSError):
             self._socket.sendmsg([datagram], [control], 0, destination)
 

@@ -7,10 +7,10 @@ progress to `liveness.py`.
 
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
+from typing import override
 
 import msgspec
 from msgspec.structs import replace
-from typing_extensions import override
 
 from consensus.crypto.signing import PublicKey
 from consensus.encoding import Digest, decode_as, digest

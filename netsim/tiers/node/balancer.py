@@ -6,9 +6,9 @@ headers that the balancer would pass on. There is no TLS, and the balancer never
 
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from typing import override
 
 import trio
-from typing_extensions import override
 
 from netsim.model.virtual_sockets import HOST, PORT, address_of
 from netsim.tiers.node.browser import Browser, Json, LiveSocket

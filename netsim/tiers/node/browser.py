@@ -40,7 +40,7 @@ class LiveSocket:
     Requests are answered only while somebody calls `receive`.
     """
 
-    def __init__(self, browser: "Browser", stream: trio.SocketStream, address: str) -> None:
+    def __init__(self, browser: Browser, stream: trio.SocketStream, address: str) -> None:
         """Use a new connection of `browser`."""
         self._browser, self._stream = browser, stream
         self._protocol = LiveProtocol(address, headers=browser.headers.items())

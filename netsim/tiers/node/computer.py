@@ -10,7 +10,7 @@ from contextlib import (
     contextmanager,
 )
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import segno  # noqa: F401  (its import reads the environment, which a running simulation forbids)
 import trio
@@ -39,8 +39,6 @@ from node.storage.config import DataDir
 from node.storage.files import make_directory
 from node.web.state.app_state import AppState
 from node.web.state.feed import TableFeed
-
-Reply = TypeVar("Reply")
 
 
 class App(NamedTuple):
@@ -116,7 +114,7 @@ class Computer:
         role = None if self.driver is None else self.driver.group.role
         return role if isinstance(role, TableMember) else None
 
-    async def call(self, request: Handled[Any, Reply]) -> Reply:
+    async def call[Reply](self, request: Handled[Any, Reply]) -> Reply:
         """Make an API request as the player's page does. Raises `OperatorError` if refused."""
         if self._app is None:
             raise NodeEndedError

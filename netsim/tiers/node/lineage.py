@@ -49,7 +49,7 @@ class Lineage:
             self._ledgers[ledger.height] = ledger
         return self._ledgers[height]
 
-    def up_to(self, height: int) -> "Lineage":
+    def up_to(self, height: int) -> Lineage:
         """Return a new branch that has the blocks up to `height`."""
         blocks = self.blocks[:height]
         rolls = ((roll.serial, roll.number) for block in blocks for roll in block.result.rolls)

@@ -5,8 +5,7 @@ Each function returns a violation's message if its condition does not hold yet, 
 
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import permutations
-
-from typing_extensions import override
+from typing import override
 
 from consensus.crypto.signing import key_id
 from netsim.checkers.consent import person_of

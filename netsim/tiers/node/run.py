@@ -18,13 +18,13 @@ from functools import partial
 from hashlib import blake2b
 from itertools import count
 from pathlib import Path
+from typing import override
 from unittest.mock import patch
 
 import msgspec
 import trio
 import trio.testing
 from msgspec.structs import replace
-from typing_extensions import override
 
 from consensus.protocol.effects import Send
 from netsim.byzantine.faulty_forwarder import ForwarderAttack

@@ -2,10 +2,9 @@
 
 import math
 from collections.abc import Callable, Iterator, Sequence
-from typing import Any
+from typing import Any, override
 
 import msgspec
-from typing_extensions import override
 
 from consensus.protocol.effects import LogRecord, Now, Send
 from netsim.cluster.version_skew import VersionSkew

@@ -10,12 +10,11 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, field
-from typing import Any, NoReturn
+from typing import Any, NoReturn, override
 from unittest.mock import patch
 
 import click
 import trio
-from typing_extensions import override
 
 from netsim.checkers.consent import Founding
 from netsim.checkers.invariants import InvariantViolationError, quorum_of

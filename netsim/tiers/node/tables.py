@@ -125,7 +125,7 @@ class ObservedTable:
     number: int
     table: Table
     lineage: Lineage
-    earlier: "ObservedTable | None"
+    earlier: ObservedTable | None
     invariants: Invariants
     moves: MoveChecker
     ledger: AccountingChecker
@@ -241,7 +241,7 @@ class ObservedTables:
             if runtime.table.chain_id == chain_id and host not in self.hosts.faulty
         }
 
-    def observe(self, host: int, runtime: ProtocolRuntime) -> "NodeObserver":
+    def observe(self, host: int, runtime: ProtocolRuntime) -> NodeObserver:
         """Note that a node opens a table, and return the observer of its event loop."""
         chain_id, descriptor = runtime.table.chain_id, runtime.table.descriptor
         self.note_signature(host, descriptor)

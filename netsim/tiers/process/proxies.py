@@ -152,7 +152,7 @@ class Proxies:
                 async with server, trio.open_nursery() as nursery:
                     nursery.start_soon(self._forward, connection, client, server, a, b)
                     nursery.start_soon(self._forward, connection, server, client, b, a)
-        except* (OSError, trio.BrokenResourceError, trio.ClosedResourceError):
+        except* OSError, trio.BrokenResourceError, trio.ClosedResourceError:
             connection.reset()  # One end closed, or node `b` is not listening.
         finally:
             self._connections.remove(connection)
@@ -187,7 +187,7 @@ class Proxies:
         self,
         connection: _Connection,
         sink: trio.SocketStream,
-        segments: "trio.MemoryReceiveChannel[_Segment]",
+        segments: trio.MemoryReceiveChannel[_Segment],
         direction: tuple[int, int],
     ) -> None:
         async for arrival, data, flipped in segments:

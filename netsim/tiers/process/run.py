@@ -16,11 +16,10 @@ from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager, suppress
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Literal
+from typing import Literal, override
 
 import msgspec
 import trio
-from typing_extensions import override
 
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.store_consistency import StoreChecker, check_final_state, verify_data_dir
@@ -475,7 +474,7 @@ async def _run_until_signal(table: ProcessTierRun, run: Run) -> TableResult:
     interrupted = 0
     started = trio.current_time()
 
-    async def watch_signals(task_status: "trio.TaskStatus[None]") -> None:
+    async def watch_signals(task_status: trio.TaskStatus[None]) -> None:
         nonlocal interrupted
         with trio.open_signal_receiver(signal.SIGINT, signal.SIGTERM) as signals:
             task_status.started()

@@ -81,7 +81,7 @@ def visible_board(board: Board, keys: Sequence[BetKey]) -> Board:
 
 @lru_cache(maxsize=1_024)
 def _combined_caps(keys: tuple[BetKey, ...]) -> Board:
-    return tuple(map(max, *((0,) * SIZE, (0,) * SIZE), *map(board_caps, keys)))
+    return tuple(map(max, *((0,) * SIZE, (0,) * SIZE), *map(board_caps, keys), strict=False))
 
 
 def _fold_mirrored(board: Board) -> Board:

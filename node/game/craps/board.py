@@ -149,4 +149,4 @@ def project_board(board: Board, caps: Board) -> Board:
 
     Boards that differ only above the caps, where it does not matter to the bet, become equal.
     """
-    return tuple(map(min, board, caps))
+    return tuple(map(min, board, caps, strict=False))

@@ -5,9 +5,9 @@
 
 from collections.abc import Sequence
 from functools import lru_cache
+from typing import override
 
 from msgspec.structs import astuple, replace
-from typing_extensions import override
 
 from node.game.craps.bet_names import VIG_NOTE
 from node.game.craps.bets import CrapsBet

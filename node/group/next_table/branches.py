@@ -46,7 +46,7 @@ class Branch(msgspec.Struct, frozen=True, kw_only=True):
         """The computers that have signed the table."""
         return frozenset(member.nickname for member in self.descriptor.members)
 
-    def origin_in(self, earlier: "Branch") -> Origin | None:
+    def origin_in(self, earlier: Branch) -> Origin | None:
         """Return the block of `earlier` from which this table descends, or None."""
         return next((o for o in self.descriptor.origins if o.chain_id == earlier.chain_id), None)
 

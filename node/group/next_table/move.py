@@ -108,7 +108,7 @@ class Move:
                     self._merge(self.checkpoint, data)
                 except FalseStateError:
                     self.forger = presence.sender.member.nickname
-                except (DecodeError, RefutedError):
+                except DecodeError, RefutedError:
                     pass  # The lobby names whoever keeps reporting another checkpoint.
 
     def _merge(self, own: Checkpoint, data: bytes) -> None:

@@ -72,7 +72,7 @@ class Signatures(msgspec.Struct, frozen=True, kw_only=True):
         is_needed = self.identity in needed_founders(descriptor)
         return is_needed and chain_id_of(descriptor) != self.voidable
 
-    def sign(self, descriptor: Descriptor) -> "Signatures":
+    def sign(self, descriptor: Descriptor) -> Signatures:
         """Return the state that must be stored before the signature of a successor is sent."""
         chain_id = chain_id_of(descriptor)
         signatures = self.void_own(unless=chain_id)
@@ -80,17 +80,17 @@ class Signatures(msgspec.Struct, frozen=True, kw_only=True):
             return replace(signatures, voidable=chain_id)
         return replace(signatures, is_bound=True)
 
-    def void_own(self, *, unless: bytes = b"") -> "Signatures":
+    def void_own(self, *, unless: bytes = b"") -> Signatures:
         """Return the state without a voidable signature, except one of the table `unless`."""
         if self.voidable in {b"", unless}:
             return self
         return replace(self._with_void(self.identity, self.voidable), voidable=b"")
 
-    def leave(self) -> "Signatures":
+    def leave(self) -> Signatures:
         """Return the state once the node has stored another table of the game."""
         return replace(self, is_bound=True, voidable=b"")
 
-    def hear(self, presences: Iterable[Presence]) -> "Signatures":
+    def hear(self, presences: Iterable[Presence]) -> Signatures:
         """Return the state with the signatures that the senders say they have voided."""
         signatures = self
         for presence in presences:
@@ -99,7 +99,7 @@ class Signatures(msgspec.Struct, frozen=True, kw_only=True):
                     signatures = signatures._with_void(presence.sender.identity, chain_id)
         return signatures
 
-    def _with_void(self, signer: bytes, chain_id: bytes) -> "Signatures":
+    def _with_void(self, signer: bytes, chain_id: bytes) -> Signatures:
         known = self.voided_by(signer)
         if chain_id in known or len(known) >= VOIDED_MAX:
             return self

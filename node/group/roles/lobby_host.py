@@ -249,7 +249,7 @@ class LobbyHost:
 
     # Links.
 
-    async def serve(self, listen: Address, task_status: "trio.TaskStatus[None]") -> None:
+    async def serve(self, listen: Address, task_status: trio.TaskStatus[None]) -> None:
         """Accept incoming links over the network, relays and Bluetooth, until cancelled.
 
         Each of these is used only if it is enabled. Raises `OperatorError` if listening fails.

@@ -19,10 +19,9 @@ import re
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 from functools import partial
-from typing import ClassVar
+from typing import ClassVar, override
 
 import trio
-from typing_extensions import override
 
 from consensus.crypto.signing import SIGNATURE_BYTES
 from node.control.api import Callers, Route, operation_rate
@@ -99,7 +98,7 @@ class Guest(Visitor, frozen=True, kw_only=True):
 
     is_owner: ClassVar[bool] = False
 
-    server: "GuestServer"
+    server: GuestServer
     address: str
 
     @property

@@ -23,11 +23,10 @@ from collections import Counter, OrderedDict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from itertools import count
-from typing import Generic, NamedTuple, TypeAlias, TypeVar
+from typing import NamedTuple, TypeAlias, override
 
 import trio
 from trio.lowlevel import Task
-from typing_extensions import override
 
 TIME_SHARE = 0.75
 """The most of the node's time that clients get. The rest is for consensus and the owner's page."""
@@ -109,8 +108,6 @@ A budget that the limit on open files has reduced thus keeps room for new connec
 STREAM_WEIGHT = 3
 """How much more memory lasting tickets keep than others, whose loss a page does not notice."""
 
-Key = TypeVar("Key")
-Item = TypeVar("Item")
 NextTurn: TypeAlias = Callable[[], Awaitable[None]]
 """A function that waits for the caller's next turn."""
 Job: TypeAlias = Callable[[], None]
@@ -156,7 +153,7 @@ class Client(NamedTuple):
 ENTRANCE = Client(Part.ENTRANCE)
 
 
-class _FairQueue(Generic[Key, Item]):
+class _FairQueue[Key, Item]:
     """Waiting items by key. The first item of the key with the least recent use is next."""
 
     def __init__(self) -> None:
@@ -301,11 +298,11 @@ class _Pool:
         self._ranks: dict[str, _Rank] = {}
         self._by_rank: dict[_Rank, OrderedDict[str, None]] = {}
 
-    def add(self, name: str, ticket: "Ticket", size: int) -> None:
+    def add(self, name: str, ticket: Ticket, size: int) -> None:
         self._tickets.setdefault(name, OrderedDict())[ticket] = size
         self._change(name, size)
 
-    def remove(self, name: str, ticket: "Ticket") -> None:
+    def remove(self, name: str, ticket: Ticket) -> None:
         self._change(name, -self._tickets[name].pop(ticket))
         if not self._tickets[name]:
             del self._tickets[name]
@@ -316,7 +313,7 @@ class _Pool:
         limit = _Rank(is_greedy=False, size_steps=SEAT_BYTES // SIZE_STEP_BYTES)
         return self._has_seat_sockets and all(rank < limit for rank in self._by_rank)
 
-    def victim(self) -> "Ticket":
+    def victim(self) -> Ticket:
         """Return the least recently used ticket of the client that holds the most."""
         name = next(iter(self._by_rank[max(self._by_rank)]))
         return next(iter(self._tickets[name]))
@@ -367,7 +364,7 @@ class Ticket:
         is_evicted: Whether the budget has taken its memory away.
     """
 
-    def __init__(self, budget: "Budget", evict: Callable[[], None]) -> None:
+    def __init__(self, budget: Budget, evict: Callable[[], None]) -> None:
         """Create a ticket without memory. `evict` must end what the ticket stands for."""
         self.client = self.payer = ENTRANCE
         self.unbilled = 0.0, 0.0

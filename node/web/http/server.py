@@ -254,7 +254,7 @@ class HttpServer:
             try:
                 with connection.scope:
                     await connection.run()
-            except* (trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError):
+            except* trio.BrokenResourceError, trio.ClosedResourceError, trio.TooSlowError:
                 pass  # The client has disconnected, or does not read.
             except* Exception:
                 # A failed request must not crash the node.

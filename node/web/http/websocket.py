@@ -11,9 +11,9 @@ import zlib
 from collections.abc import AsyncIterator, Iterable, Mapping
 from contextlib import asynccontextmanager, closing, suppress
 from http import HTTPStatus
+from typing import override
 
 import trio
-from typing_extensions import override
 from websockets.datastructures import Headers
 from websockets.exceptions import InvalidHandshake, PayloadTooBig, ProtocolError
 from websockets.extensions import Extension

@@ -15,10 +15,10 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from contextlib import suppress
 from struct import Struct
+from typing import override
 
 import trio
 from msgspec.structs import replace
-from typing_extensions import override
 
 from consensus.encoding import digest
 from node.network.site_link import guest_secret

@@ -48,7 +48,7 @@ class DealtChain:
             2, roll, tuple(self.open_position(position, holders) for position in pending.positions)
         )
 
-    def fork(self, *, fresh: bool = False) -> "DealtChain":
+    def fork(self, *, fresh: bool = False) -> DealtChain:
         """Return a copy with a forked state.
 
         If `fresh` is True, its verification cache is empty.

@@ -53,11 +53,11 @@ class BuiltBlock:
         self.hash = block_hash(self.header_bytes)
         self.cumulative_actions: tuple[bytes, ...] = ()
 
-    def with_header(self, **fields: object) -> "BuiltBlock":
+    def with_header(self, **fields: object) -> BuiltBlock:
         """Return a copy of the block with the given header fields replaced."""
         return BuiltBlock(replace(self.header, **fields), self.body)
 
-    def with_body(self, **fields: object) -> "BuiltBlock":
+    def with_body(self, **fields: object) -> BuiltBlock:
         """Return a copy with the given body fields replaced and the body hash updated."""
         body = replace(self.body, **fields)
         return BuiltBlock(replace(self.header, body_hash=body_hash(body)), body)

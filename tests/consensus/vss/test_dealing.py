@@ -5,6 +5,7 @@ import hmac
 from itertools import product
 from typing import Any
 
+import msgspec
 import pytest
 from hypothesis import given, settings, strategies as st
 
@@ -232,8 +233,7 @@ def test_secret_shares_are_rejected_for_another_chain_epoch_dealer_or_batch() ->
     assert isinstance(verify_plaintext(CHAIN, header, 0, N, plaintext), HeldShares)
     assert isinstance(verify_plaintext(b"d" * 32, header, 0, N, plaintext), str)
     for field in ("epoch", "dealer", "batch"):
-        values = {name: getattr(header, name) for name in header.__struct_fields__}
-        other = DealHeader(**values | {field: 9})
+        other = msgspec.structs.replace(header, **{field: 9})
         assert isinstance(verify_plaintext(CHAIN, other, 0, N, plaintext), str)
 
 

@@ -3,11 +3,10 @@
 from collections import deque
 from collections.abc import Iterable, Iterator
 from random import Random
-from typing import Any
+from typing import Any, override
 
 import msgspec
 import pytest
-from typing_extensions import override
 
 from consensus.protocol.effects import Send
 from netsim.byzantine.consensus_attacks import Adversary

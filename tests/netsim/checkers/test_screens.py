@@ -154,7 +154,7 @@ def _notices(check: Callable[[Json], object], shown: Json, holder: Json, key: st
             check(_copy(shown))  # A checker keeps what it has found to be right.
         except InvariantViolationError:
             return True
-        except (KeyError, TypeError):
+        except KeyError, TypeError:
             pass  # The value is malformed, and not only false.
         finally:
             holder[key] = right

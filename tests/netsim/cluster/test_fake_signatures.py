@@ -2,10 +2,10 @@
 
 from collections.abc import Iterable
 from itertools import pairwise
+from typing import override
 
 import pytest
 from msgspec.structs import replace
-from typing_extensions import override
 
 import netsim.byzantine.strategies
 import netsim.cluster.replica_cluster
@@ -85,7 +85,7 @@ class _DualKey(FakeSigningKey):
 
     __slots__ = ("_real", "_scheme")
 
-    def __init__(self, seed: bytes, scheme: "CheckedSignatures") -> None:
+    def __init__(self, seed: bytes, scheme: CheckedSignatures) -> None:
         super().__init__(seed)
         self._real, self._scheme = SigningKey(seed), scheme
 
@@ -100,7 +100,7 @@ class _DualKey(FakeSigningKey):
 class CheckedSignatures(FakeSignatureScheme):
     """A fake scheme that compares each result with Ed25519 and with what was signed."""
 
-    latest: "CheckedSignatures"
+    latest: CheckedSignatures
 
     def __init__(self, keys: Iterable[FakeSigningKey]) -> None:
         super().__init__(tuple(keys))

@@ -88,17 +88,17 @@ class Cluster:
         loopback = ("--host", "127.0.0.1", "--port", port, "--dashboard-address", "127.0.0.1:0")
         self.scheduler = self._start("dask", "scheduler", *loopback)
 
-    def _start(self, *args: str, **options: Any) -> "subprocess.Popen[str]":
+    def _start(self, *args: str, **options: Any) -> subprocess.Popen[str]:
         command = [sys.executable, "-m", *args]
         process = subprocess.Popen(command, cwd=self.directory, text=True, **options)
         self._stack.enter_context(process)
         self._stack.callback(kill_tree, process.pid)
         return process
 
-    def start_worker(self, **variables: str) -> "subprocess.Popen[str]":
+    def start_worker(self, **variables: str) -> subprocess.Popen[str]:
         return self._start("dask", "worker", self.address, env={**os.environ, **variables})
 
-    def start_sweep(self, *options: str, is_local: bool = False) -> "subprocess.Popen[str]":
+    def start_sweep(self, *options: str, is_local: bool = False) -> subprocess.Popen[str]:
         engine = () if is_local else ("--engine", "dask", "--scheduler", self.address)
         args: tuple[str, ...] = (
             "sweep",
@@ -131,7 +131,7 @@ def cluster(tmp_path: Path) -> Iterator[Cluster]:
         yield Cluster(tmp_path, stack)
 
 
-def finish(sweep: "subprocess.Popen[str]") -> tuple[dict[str, Any], list[tuple[Any, ...]]]:
+def finish(sweep: subprocess.Popen[str]) -> tuple[dict[str, Any], list[tuple[Any, ...]]]:
     """Wait for a sweep, and return its summary and the rows of its seeds, without real times."""
     out, err = sweep.communicate(timeout=TIMEOUT_SECONDS)
     assert out, err

@@ -22,7 +22,7 @@ class Message(msgspec.Struct):
 def test_record_that_is_first_used_under_a_patch_keeps_its_limit(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    """This can fail only with the deferred annotations of Python 3.14 and newer."""
+    """Python evaluates annotations on first use, which may be while a constant is patched."""
     (tmp_path / "limited_messages.py").write_text(MODULE, "utf-8")
     monkeypatch.syspath_prepend(tmp_path)
     module, patcher = import_module("limited_messages"), Patcher()

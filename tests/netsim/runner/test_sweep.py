@@ -195,7 +195,7 @@ def test_suspending_and_resuming_sweep_does_not_mark_seeds_as_hung(
 @contextmanager
 def sweep_on_terminal(
     run_dir: Path, scenario: str, *args: str
-) -> Iterator[tuple[BufferedReader, "subprocess.Popen[bytes]"]]:
+) -> Iterator[tuple[BufferedReader, subprocess.Popen[bytes]]]:
     """Start a sweep with stderr on a pseudo-terminal; yield the terminal and the process."""
     file = run_dir / "scenario.toml"
     file.write_text(scenario)

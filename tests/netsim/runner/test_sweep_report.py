@@ -101,7 +101,7 @@ def sweep_of(*results: dict[str, Any]) -> Sweep:
 
 def test_report_groups_the_seeds_and_lists_what_none_reached(tmp_path: Path) -> None:
     unknown: dict[str, Any] = {"verdict": "unknown", "violations": [], "counters": {"rolls": 1}}
-    passed = unknown | {"verdict": "ok", "counters": {"own": 0}}
+    passed: dict[str, Any] = unknown | {"verdict": "ok", "counters": {"own": 0}}
     sweep = sweep_of(
         *(result(seed, "L", sim_seconds=100.0 - seed) for seed in range(50)),
         result(50, "mine", explanations={"mine": "My own rule."}, sim_seconds=200.0),

@@ -16,7 +16,7 @@ from tests.node.analysis.recordings import HEALTHY_SCENARIO, LogCommand, record_
 NESTED = Raw(b"\x91" * 1_000_000 + b"\x00")
 """A decoder skips a surplus field, but descends into it to find its end.
 
-Since Python 3.14, only the size of the stack limits the depth. A stack of 8 MB can hold 100,000
+Only the size of the stack limits the depth. A stack of 8 MB can hold 100,000
 levels.
 """
 

@@ -52,7 +52,7 @@ async def test_all_nodes_get_the_same_events_and_all_players_the_same_rolls() ->
     rolls: dict[str, list[DiceRolled]] = {}
     seen: dict[str, list[object]] = {}
 
-    async def follow(player: Player, task_status: "trio.TaskStatus[None]") -> None:
+    async def follow(player: Player, task_status: trio.TaskStatus[None]) -> None:
         async with player.events() as events:
             task_status.started()
             seen[player.name] = [event async for event in events]

@@ -84,7 +84,7 @@ class SimulatedApp:
     async def start(self) -> None:
         """Start the app, or start it again after `stop`."""
 
-        async def run(task_status: "trio.TaskStatus[str]") -> None:
+        async def run(task_status: trio.TaskStatus[str]) -> None:
             with self._scope:
                 async with self.node.running() as nursery:
                     self.home = await Servers(self.node, nursery).start_home(resumes=True)
@@ -153,7 +153,7 @@ class SimulatedApp:
         form = {"nickname": nickname or self.data_dir.root.name, "link": link}
         assert not (reply := await self.call("app/join", form))["error"], reply
 
-    async def start_game(self, *others: "SimulatedApp") -> None:
+    async def start_game(self, *others: SimulatedApp) -> None:
         """Press Ready at the others and Start here, once all see each other. Wait for the table."""
 
         def is_complete(state: Json) -> object:

@@ -4,12 +4,12 @@ import threading
 from collections.abc import Callable
 from itertools import count
 from pathlib import Path
+from typing import override
 
 import msgspec
 import pytest
 import trio
 from msgspec.structs import replace
-from typing_extensions import override
 
 from node.app.requests import AllowPhones, CreateTable, UseAsTable
 from node.control.control import Control

@@ -4,11 +4,11 @@ import os
 import subprocess
 from collections.abc import Callable
 from pathlib import Path
+from typing import override
 from urllib.request import urlopen
 
 import pytest
 from playwright.sync_api import Browser, expect
-from typing_extensions import override
 
 from node import system
 from node.storage.app_settings import load_app_settings

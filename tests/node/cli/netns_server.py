@@ -13,10 +13,10 @@ import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from pathlib import Path
+from typing import override
 from urllib.request import urlopen
 
 from playwright.sync_api import sync_playwright
-from typing_extensions import override
 
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir

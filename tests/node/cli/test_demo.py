@@ -8,11 +8,10 @@ import subprocess
 import sys
 from contextlib import redirect_stdout
 from pathlib import Path
-from typing import Any
+from typing import Any, override
 
 import psutil
 import pytest
-from typing_extensions import override
 
 from node.cli.main import run_command
 from node.network.invite import INVITE_PREFIX

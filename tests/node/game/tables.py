@@ -214,7 +214,7 @@ class GameHarness:
         assert roots(self.state) == roots_before
         return receipt
 
-    def open_session(self, *players: int, game: int = GAME) -> "GameHarness":
+    def open_session(self, *players: int, game: int = GAME) -> GameHarness:
         """Create a session, seat the players in the given order and return `self`."""
         slot = self.expect_ok((players[0], CreateSession(game)))[0][0]
         self.expect_ok(*((player, Sit(slot)) for player in players))

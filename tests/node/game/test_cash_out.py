@@ -177,7 +177,7 @@ def test_no_provisional_stack_exceeds_the_settled_one_and_all_chips_are_counted(
         assert not any(final.on_hold for final in finals)
         worst = [*map(min, zip(*((*final.stacks, final.bank) for final in finals), strict=True))]
         counted = [*provisional.stacks, provisional.bank]
-        assert all(map(int.__le__, counted, worst))
+        assert all(map(int.__le__, counted, worst, strict=False))
         if len(closed) == 1:
             assert counted == worst
         game.run_block(outcomes=[(slot, random.choice(outcomes)) for slot in closed])

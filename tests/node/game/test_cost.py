@@ -6,11 +6,10 @@ all seats, and built-in searches of the list of seats.
 
 import tracemalloc
 from collections.abc import Callable, Iterator
-from typing import Any, NamedTuple, TypeAlias
+from typing import Any, NamedTuple, TypeAlias, override
 
 import pytest
 from msgspec.structs import replace
-from typing_extensions import override
 
 from node.game import operations as op
 from node.game.craps.bets import CrapsBet
@@ -51,23 +50,23 @@ class Table:
         self.next_block()
         self.everybody(SIT)
 
-    def next_block(self, ms: int = 1, *, can_close: bool = True) -> "Table":
+    def next_block(self, ms: int = 1, *, can_close: bool = True) -> Table:
         self.state.end_block()
         self.state = state = self.state.fork()
         state.begin_block(state.height + 1, state.time_ms + ms, can_close)
         return self
 
-    def do(self, player: int, operation: op.Operation, code: Code = Code.DONE) -> "Table":
+    def do(self, player: int, operation: op.Operation, code: Code = Code.DONE) -> Table:
         receipt = self.state.apply(player % self.seats, operation, 0)
         assert receipt.code == code, (operation, receipt)
         return self
 
-    def everybody(self, operation: op.Operation) -> "Table":
+    def everybody(self, operation: op.Operation) -> Table:
         for player in range(self.seats):
             self.do(player, operation)
         return self
 
-    def roll(self, outcome: str) -> "Table":
+    def roll(self, outcome: str) -> Table:
         """Let the timer roll, and settle the roll in the next block."""
         self.next_block(PARAMS.betting_max_ms).do(0, TICK).next_block()
         index = self.state.session_in(0).rules.outcome_names.index(outcome)

@@ -1,8 +1,9 @@
 """If a game's rules fail during a payout, its bets are refunded and play continues."""
 
+from typing import override
+
 import pytest
 from msgspec.structs import replace
-from typing_extensions import override
 
 from node.game.operations import PlaceBet, Ready, Roll
 from node.game.receipts import RollResult

@@ -48,7 +48,7 @@ def signed(device: str, guest: int = 0, **changes: object) -> bytes:
 class Approver:
     """One member's `Admission` and roster. `changes` replaces fields of its facts."""
 
-    def __init__(self, table: "Table", slot: int) -> None:
+    def __init__(self, table: Table, slot: int) -> None:
         self.table, self.slot = table, slot
         self.admission, self.roster = Admission(addresses=Addresses(limit=0)), Roster()
         self.changes: dict[str, Any] = {}

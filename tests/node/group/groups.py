@@ -51,7 +51,7 @@ class Player:
         self.node = Node(self.data_dir, replace(options or NodeOptions(), has_home=True), self.keys)
         self.control = Control(self.node)
 
-        async def run(task_status: "trio.TaskStatus[None]") -> None:
+        async def run(task_status: trio.TaskStatus[None]) -> None:
             async with self.node.running():
                 task_status.started()
                 await trio.sleep_forever()

@@ -65,7 +65,7 @@ async def listening(
     listener = LinkListener(credentials_of(keys, chain_id), prologue, expects, Counters(), serve)
     address = free_address()
 
-    async def listen(task_status: "trio.TaskStatus[list[Address]]") -> None:
+    async def listen(task_status: trio.TaskStatus[list[Address]]) -> None:
         with listener_scope or trio.CancelScope(), on_host_of(address.port):
             await listener.serve(address, task_status)
 

@@ -109,7 +109,7 @@ class Group:
             votes=table.slot_of(identity(name)) in {None, *table.descriptor.validators}
         )
 
-        async def run(task_status: "trio.TaskStatus[Node]") -> None:
+        async def run(task_status: trio.TaskStatus[Node]) -> None:
             await run_node(data_dir, table, KEYS[name], options=options, task_status=task_status)
             exited.set()
 

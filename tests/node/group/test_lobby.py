@@ -84,7 +84,8 @@ def draft_for(
     """Return a draft with the nonces of the nodes' clicks. `fields` are for `build_descriptor`."""
     nonces = {node.identity: consent_of(node).nonce for node in nodes if node.situation.click}
     members = [node.own.member for node in nodes]
-    return build_descriptor("friday", GROUP, members, params, voters, **{"nonces": nonces} | fields)
+    fields.setdefault("nonces", nonces)
+    return build_descriptor("friday", GROUP, members, params, voters, **fields)
 
 
 def lie(

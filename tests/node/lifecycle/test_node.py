@@ -3,7 +3,6 @@
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
-from typing import TypeVar
 
 import pytest
 import trio
@@ -41,7 +40,6 @@ from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
 from transport.base import Address
 
 PARAMS = encode_params(GameParams())
-S = TypeVar("S", bound=Stage)
 
 
 @asynccontextmanager
@@ -62,7 +60,7 @@ def store_table(node: Node, name: str, port: int = 0) -> Table:
     return table
 
 
-async def reach(node: Node, kind: type[S]) -> S:
+async def reach[S: Stage](node: Node, kind: type[S]) -> S:
     stage = await node.stage.wait_for(lambda stage: isinstance(stage, kind))
     assert isinstance(stage, kind)
     return stage

@@ -61,7 +61,7 @@ class MeshPeer:
                 self.frames += batch
         self.changed.set()
 
-    def set_addresses(self, other: "MeshPeer", *addresses: str) -> None:
+    def set_addresses(self, other: MeshPeer, *addresses: str) -> None:
         """Replace the addresses at which this peer dials `other`. With none, it cannot dial it."""
         self.mesh._book._entries[other.mesh._credentials.identity].addresses = addresses
 
@@ -94,7 +94,7 @@ class MeshPeer:
         await self.until(lambda: len(self.frames) >= count)
 
     async def run(
-        self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
+        self, task_status: trio.TaskStatus[list[Address]] = trio.TASK_STATUS_IGNORED
     ) -> None:
         with self.scope, on_host_of(self.address.port):
             async with trio.open_nursery() as nursery:

@@ -4,7 +4,6 @@ Run `python -m tests.node.network.netns_addresses CHECK DIR` in a new network na
 becomes the laptop. `CHECK` names a function in `CHECKS`. A failed assertion exits with an error.
 """
 
-import ctypes
 import json
 import os
 import re
@@ -58,13 +57,13 @@ def connect_wifi(friend: int, *friend_addresses: str) -> None:
 @contextmanager
 def as_friend(friend: int) -> Iterator[None]:
     """Create sockets and processes in the friend's namespace within this context."""
-    setns = ctypes.CDLL(None).setns  # os.setns is 3.12
+    setns = os.setns  # type: ignore[attr-defined,unused-ignore]  # only on Linux
     with Path("/proc/self/ns/net").open() as own, Path(f"/proc/{friend}/ns/net").open() as other:
-        assert setns(other.fileno(), 0) == 0
+        setns(other)
         try:
             yield
         finally:
-            assert setns(own.fileno(), 0) == 0
+            setns(own)
 
 
 def assert_reported(hosts: list[str], **expected: tuple[bool, str]) -> None:

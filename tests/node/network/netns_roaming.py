@@ -28,7 +28,7 @@ PROGRAM = (
 )
 
 
-def start_node(data_dir: Path) -> "subprocess.Popen[bytes]":
+def start_node(data_dir: Path) -> subprocess.Popen[bytes]:
     """Start a node with a bot. Its UDP port is already bound, so it can use only TCP."""
     args = ["run", "--data", str(data_dir), "--bot", "pass", "--pace", "0.5", "--exit-on-eof"]
     udp_socket = socket.socket(socket.AF_INET, socket.SOCK_DGRAM)

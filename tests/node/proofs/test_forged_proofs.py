@@ -10,7 +10,7 @@ import tempfile
 from collections.abc import Callable
 from contextlib import closing
 from pathlib import Path
-from typing import Any, TypeAlias, TypeVar
+from typing import Any, TypeAlias
 
 import pytest
 from hypothesis import given, settings, strategies as st
@@ -581,10 +581,7 @@ def assert_rejected_or_true(example: ProofSamples, data: bytes) -> None:
         assert proved.bet in (None, *example.bets)
 
 
-T = TypeVar("T")
-
-
-def result_or_none(check: Callable[[], T]) -> T | None:
+def result_or_none[T](check: Callable[[], T]) -> T | None:
     """Return the result of `check`, or None if it fails with a one-line error message."""
     message = ""
     try:
@@ -695,7 +692,7 @@ def test_audit_of_a_mutated_store_either_fails_or_gives_the_original_result(
     with tempfile.TemporaryDirectory() as root:
         try:
             data_dir = example.cluster.write(Path(root) / "node", records)
-        except (AssertionError, DecodeError):
+        except AssertionError, DecodeError:
             return  # The store refuses to write such a record.
         assert audit_or_none(data_dir) in (None, expected_audit)
 

@@ -3,7 +3,6 @@
 import itertools
 from collections.abc import Callable
 from dataclasses import dataclass
-from pathlib import Path
 from typing import Any
 
 import pytest
@@ -35,6 +34,7 @@ from node.results.evidence import (
 )
 from node.results.summary import Match, Result, Status, Summary
 from tests.node.results.stalled_tables import ResultTable
+from tests.wire.cddl import matches_rule
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
@@ -453,7 +453,4 @@ def test_result_of_an_ended_table_verifies_and_no_later_block_replaces_it() -> N
 
 
 def test_evidence_matches_its_schema(withheld: Withheld) -> None:
-    pycddl = pytest.importorskip("pycddl")
-    text = (Path(__file__).parents[3] / "docs/bitcraps.cddl").read_text(encoding="utf-8")
-    schema = pycddl.Schema(f"start = result-evidence\n{text}")
-    schema.validate_cbor(withheld.stalled[0].evidence)
+    assert matches_rule("result-evidence", withheld.stalled[0].evidence)

@@ -52,7 +52,7 @@ class MemberNode:
         return self._runtime
 
     async def run(
-        self, task_status: "trio.TaskStatus[list[Address]]" = trio.TASK_STATUS_IGNORED
+        self, task_status: trio.TaskStatus[list[Address]] = trio.TASK_STATUS_IGNORED
     ) -> None:
         journal = NodeJournal(
             self.data_dir, self.table.chain_id, key_id(self.keys.identity.public_key)

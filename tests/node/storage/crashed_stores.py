@@ -18,7 +18,7 @@ FRAME_BYTES = 24 + 4096
 """Size of one frame, a header and a page, in SQLite's log. The log has a 32-byte header."""
 
 
-def start_child(data_dir: Path, first: int, **options: Any) -> "subprocess.Popen[str]":
+def start_child(data_dir: Path, first: int, **options: Any) -> subprocess.Popen[str]:
     return subprocess.Popen(
         [sys.executable, "-m", "tests.node.storage.store_child", str(data_dir), str(first)],
         stdout=subprocess.PIPE, text=True, **options,

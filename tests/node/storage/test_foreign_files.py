@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 from filelock import lock_descriptor
 
-from node import system
 from node.cli.main import run_command
 from node.cli.options import unlock
 from node.control import control_socket
@@ -32,8 +31,6 @@ from node.storage.table_file import load_table
 from tests.node.processes import new_data_dir, table_root
 from tests.node.storage.directories import new_seat
 
-LONG_NAME_CODE = 2 if system.IS_WINDOWS or sys.version_info >= (3, 14) else 1
-"""The exit code for an overlong name. Windows and newer Pythons report it like a missing file."""
 needs_symlinks = pytest.mark.posix("creating a symbolic link needs a privilege on Windows")
 
 
@@ -145,8 +142,8 @@ def test_init_keeps_another_file_with_the_name_of_its_settings(tmp_path: Path) -
     ("arguments", "code"),
     [
         (["status", "--data", "~no-such-user/anna"], 2),
-        (["status", "--data", "x" * 300], LONG_NAME_CODE),
-        (["demo", "--keep", "x" * 300], LONG_NAME_CODE),
+        (["status", "--data", "x" * 300], 2),
+        (["demo", "--keep", "x" * 300], 2),
         (["verify", "x" * 300], 2),
         (["log", "x" * 300], 2),
     ],

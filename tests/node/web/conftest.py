@@ -3,8 +3,6 @@
 `make test` imports this module without Playwright, for the tests that need no browser.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import subprocess

@@ -41,7 +41,7 @@ class LinkClient:
         self.hello = GUEST_HEADER.pack(self.id, HANDSHAKE) + public + sealed
         self._inflater = zlib.decompressobj()
 
-    async def connect(self, session: BrokerSession) -> "LinkClient":
+    async def connect(self, session: BrokerSession) -> LinkClient:
         self.session = session
         await session.subscribe(f"{TOPIC}/{self.id.hex()}")
         session.publish(TOPIC, self.hello)

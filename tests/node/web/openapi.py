@@ -33,9 +33,6 @@ def openapi(routes: Sequence[Route]) -> dict[str, Any]:
     types += [*messages.values(), *map(reply_type, live)]
     exact = msgspec.json.schema_components(types, ref_template="#/components/schemas/{name}")
     schemas, components = json.loads(json.dumps(exact), object_hook=_portable)
-    for component in components.values():  # Python 3.13 removes this indentation by itself.
-        if "description" in component:
-            component["description"] = inspect.cleandoc(component["description"])
     schema_of = dict(zip(map(repr, types), schemas, strict=True))
     components |= {name: schema_of[repr(kind)] for name, kind in messages.items()}
     paths: dict[str, dict[str, object]] = {}

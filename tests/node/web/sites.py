@@ -7,9 +7,9 @@ from contextlib import contextmanager, suppress
 from functools import partial
 from http.server import SimpleHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from node.network.site_link import site_link
 from node.storage.internet import InternetSettings

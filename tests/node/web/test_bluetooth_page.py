@@ -12,11 +12,11 @@ from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
 from functools import partial
 from pathlib import Path
+from typing import override
 
 import pytest
 import trio
 from playwright.sync_api import Browser, Locator, Page, expect
-from typing_extensions import override
 
 pytest.importorskip("dbus_fast", reason="BlueZ exists only on Linux")
 

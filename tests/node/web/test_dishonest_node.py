@@ -9,13 +9,12 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 from queue import Queue
-from typing import Any
+from typing import Any, override
 
 import pytest
 import trio
 from msgspec.structs import replace
 from playwright.sync_api import Browser, Locator, Page, StorageState, expect
-from typing_extensions import override
 
 from consensus.crypto.signing import parse_envelope
 from consensus.encoding import decode_as
@@ -73,7 +72,7 @@ class Liar:
         return Upgrade(serve)
 
     async def _send_states(
-        self, server: GuestServer, request: HttpRequest, channel: "LyingChannel"
+        self, server: GuestServer, request: HttpRequest, channel: LyingChannel
     ) -> None:
         """Send a false state for each true one, and for each new lie."""
         page, told = self.page, None

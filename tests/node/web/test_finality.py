@@ -102,14 +102,14 @@ class Case(NamedTuple):
     proof: str
     claim: dict[str, object]
 
-    def claiming(self, **changes: object) -> "Case":
+    def claiming(self, **changes: object) -> Case:
         return self._replace(claim=self.claim | changes)
 
     @property
     def parts(self) -> list[Any]:
         return [*cbor2.loads(bytes.fromhex(self.proof))]
 
-    def with_part(self, index: int, part: Any) -> "Case":
+    def with_part(self, index: int, part: Any) -> Case:
         parts = self.parts
         parts[index] = part
         return self._replace(proof=encode(parts).hex())

@@ -64,7 +64,7 @@ async def running_server(
     seats: Container[str] = ("Ann", "Ben"),
     bytes_max: int = POOL * http.CONNECTION_BYTES,
     handler: http.Handler = echo,
-) -> AsyncGenerator[Connect, None]:
+) -> AsyncGenerator[Connect]:
     """Run an echo server. A request proves one of the `seats` by naming it in a header."""
 
     def seat_of(request: HttpRequest) -> str:

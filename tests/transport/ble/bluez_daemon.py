@@ -71,7 +71,7 @@ class Service:
 class Connection:
     """One end of a physical connection, with the peer's characteristics by local object path."""
 
-    peer: "BluezDaemon"
+    peer: BluezDaemon
     has_mtu: bool
     characteristics: dict[str, Remote] = field(default_factory=dict)
     subscribers: dict[str, set[str]] = field(default_factory=dict)
@@ -136,7 +136,7 @@ class BluezDaemon:
         for connection in list(self.connections.values()):
             self.disconnect(connection.peer)
 
-    def disconnect(self, peer: "BluezDaemon") -> None:
+    def disconnect(self, peer: BluezDaemon) -> None:
         if peer.path not in self.connections:
             return
         for near, far in (self, peer), (peer, self):
@@ -218,7 +218,7 @@ class BluezDaemon:
         body = [interface, variants(changed), [*gone]]
         self._send(Message.new_signal(path, PROPERTIES, "PropertiesChanged", "sa{sv}as", body))
 
-    def _change_device(self, peer: "BluezDaemon", changed: dict[str, Any]) -> None:
+    def _change_device(self, peer: BluezDaemon, changed: dict[str, Any]) -> None:
         if peer.path in self._objects:
             self._change(peer.path, DEVICE, changed)
         else:
@@ -309,7 +309,7 @@ class BluezDaemon:
         finally:
             self._dialing.pop(path, None)
 
-    def _connect(self, peer: "BluezDaemon") -> None:
+    def _connect(self, peer: BluezDaemon) -> None:
         advertisement = peer._running_advertisements()[0]
         if advertisement.offers_classic:
             raise BluezError("NotAvailable", "br-connection-profile-unavailable")
@@ -320,7 +320,7 @@ class BluezDaemon:
             near._export_services(far)
             near._change_device(far, {"ServicesResolved": True})
 
-    def _export_services(self, peer: "BluezDaemon") -> None:
+    def _export_services(self, peer: BluezDaemon) -> None:
         """Make the objects below a device match its services, or remove them if it has gone."""
         connection = self.connections.get(peer.path)
         wanted: dict[str, dict[str, dict[str, Any]]] = {}

@@ -37,7 +37,7 @@ def forward(payload: bytes, _is_echo: bool) -> list[tuple[float, bytes]]:
 class Session:
     """A client's connection to a `Broker`."""
 
-    def __init__(self, broker: "Broker", client: int) -> None:
+    def __init__(self, broker: Broker, client: int) -> None:
         self.broker, self.client = broker, client
         self.inbox: list[tuple[float, bytes]] = []
         self.sleep = trio.CancelScope()
@@ -132,7 +132,7 @@ class Node:
                         self.deliver.send_nowait(frame)
             nursery.cancel_scope.cancel()
 
-    async def dial(self, other: "Node", preferred: bytes = ANY_BROKER) -> Link:
+    async def dial(self, other: Node, preferred: bytes = ANY_BROKER) -> Link:
         carrier = await self.rendezvous.dial(other.key, preferred)
         link = await open_link(
             carrier, self.credentials, TABLE, accept_any, self.counters, initiator=True

@@ -26,7 +26,7 @@ class LossyProxy:
         self._outside: dict[tuple[str, int], trio.socket.SocketType] = {}
         self._nursery: trio.Nursery
 
-    async def run(self, task_status: "trio.TaskStatus[Address]" = trio.TASK_STATUS_IGNORED) -> None:
+    async def run(self, task_status: trio.TaskStatus[Address] = trio.TASK_STATUS_IGNORED) -> None:
         """Forward datagrams until cancelled. Reports the proxy's address through `task_status`."""
         with trio.socket.socket(type=trio.socket.SOCK_DGRAM) as inside:
             await inside.bind(free_address())

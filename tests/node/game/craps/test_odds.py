@@ -3,9 +3,9 @@
 from collections.abc import Sequence
 from fractions import Fraction
 from functools import cache
+from typing import override
 
 import pytest
-from typing_extensions import override
 
 from consensus.encoding import encode
 from node.game.craps.bets import KIND_NAMES, CrapsBet
@@ -348,7 +348,7 @@ class UnfoldedRules(CrapsRules):
     @override
     def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
         return project_board(
-            board, tuple(map(max, (0,) * SIZE, (0,) * SIZE, *map(board_caps, keys)))
+            board, tuple(map(max, (0,) * SIZE, (0,) * SIZE, *map(board_caps, keys), strict=False))
         )
 
 
