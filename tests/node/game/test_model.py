@@ -124,11 +124,12 @@ class ModelSession:
     def close(self, *, is_automatic: bool = False) -> None:
         shooter_index = self.shooter_index()
         if shooter_index is not None:
+            is_holder = self.dice_held and shooter_index == self.dice
             self.move_dice(shooter_index)
             shooter = self.seats[shooter_index]
             assert shooter
             self.dice_held = RULES.may_shoot(self.board, shooter.rule_bets())
-            shooter.sitting_out |= is_automatic and self.dice_held
+            shooter.sitting_out |= is_automatic and is_holder and self.dice_held
         for seat in self.seats:
             if seat and not (seat.has_left or seat.ready):
                 seat.sitting_out |= seat.last_active_ms < self.window_start_ms
@@ -175,6 +176,12 @@ class ReferenceModel:
             if table and (seat := table.find_seat(player))
             for key, bet in seat.bets.items()
         )
+
+    def bank_share(self, table: ModelSession) -> int:
+        """Divide the bank among the players at `table` and at the sessions that have bets (R29)."""
+        counted = [other for other in self.tables if other and (other is table or other.all_bets())]
+        players = {seat.player for other in counted for seat in other.seats if seat}
+        return self.bank // max(len(players), 2)
 
     def refund(self, table: ModelSession, index: int, key: BetKey) -> None:
         seat = table.seats[index]
@@ -291,7 +298,7 @@ class ReferenceModel:
         seat.bets[key] = ModelBet(old_stake + amount, order, working)
         if not self.is_covered() or (
             prize_above_stake(key, old_stake + amount) > prize_above_stake(key, old_stake)
-            and self.reserved(player) > self.bank // PLAYERS
+            and self.reserved(player) > self.bank_share(table)
         ):
             del seat.bets[key]
             if existing:
