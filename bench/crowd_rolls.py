@@ -143,7 +143,7 @@ class Rounds:
     async def _roll(self) -> RollTimes:
         roll = (await self._guests[0].see())["rolls"] + 1
         start = trio.current_time()
-        payout = await self._everyone(partial(Guest.watch_roll, roll=roll))
+        payout = await self._everyone(partial(Guest.watch_roll, roll=roll, crowd=self._guests))
         return RollTimes(max(guest.dice_at[roll] for guest in self._guests) - start, payout)
 
 

@@ -117,11 +117,17 @@ class Guest:
         after = await self.see(lambda view: view["height"] >= self._height)
         self.problems["bets_lost_or_doubled"] += _stakes(after) != expected
 
-    async def watch_roll(self, roll: int) -> None:
-        """Wait for the payout of roll number `roll` and its proof. The shooter rolls."""
+    async def watch_roll(self, roll: int, crowd: Sequence[Guest] = ()) -> None:
+        """Wait for the payout of roll number `roll` and its proof. The shooter rolls.
+
+        The last bet may have moved the dice to another phone of `crowd`, and this phone's view may
+        not show that yet. The newest view therefore decides, so that only one phone rolls.
+        """
         view = await self.see()
         if view["shooter"] == view["me"] and view["rolls"] < roll:
-            await self._tap(Roll(0, roll))
+            views = (guest.phone.view for guest in (self, *crowd) if guest.phone.document)
+            if max(views, key=lambda each: each["height"])["shooter"] == view["me"]:
+                await self._tap(Roll(0, roll))
         await self._see_payout(roll)
 
     async def play_match_roll(self) -> None:

@@ -91,7 +91,7 @@ def test_page_in_a_crowd_verifies_its_payout_or_says_why_not(
 
         def roll(number: int) -> None:
             everyone(partial(Guest.bet, seconds=0))
-            everyone(partial(Guest.watch_roll, roll=number))
+            everyone(partial(Guest.watch_roll, roll=number, crowd=guests))
             expect(rolls).to_have_count(number)
 
         roll(1)
