@@ -81,12 +81,19 @@ def hash_sources() -> str:
 
 
 def hidden_imports(dependencies: Iterable[metadata.Distribution]) -> list[str]:
-    """Return the modules that PyInstaller may miss: commands, and what compiled code imports."""
+    """Return the modules that PyInstaller may miss, because no `import` statement names them."""
     names = module_names(path.relative_to(ROOT) for path in source_files())
     for package in dependencies:
-        if any(file.suffix in {".so", ".pyd"} for file in package.files):
+        if any(map(_may_hide_imports, package.files)):
             names |= module_names(package.files)
     return sorted({*names, *CBOR_TAG_MODULES})
+
+
+def _may_hide_imports(file: metadata.PackagePath) -> bool:
+    """Return True for compiled code, and for a package that imports its modules on first use."""
+    if file.name == "__init__.py":
+        return "import_module(" in file.read_text("utf-8")
+    return file.suffix in {".so", ".pyd"}
 
 
 def excluded_modules(dependencies: Iterable[metadata.Distribution]) -> list[str]:
