@@ -283,29 +283,37 @@ $(VENV)/.wine: $(VENV)/.dev
 	@touch $@
 
 IS_NEW_ENOUGH := -c 'import sys; sys.exit(sys.version_info < ($(subst .,$(COMMA),$(PYTHON_VERSION))))'
+IS_USABLE := { $(BIN)/python $(IS_NEW_ENOUGH) && $(BIN)/python -c 'import pip'; } 2>/dev/null
 BOOTSTRAP := $(VENV)/bootstrap
 
-# An environment of an older Python is replaced, and everything is installed again.
-$(VENV)/.python: .python-version
-	@$(BIN)/python $(IS_NEW_ENOUGH) 2>/dev/null || $(MAKE) --no-print-directory new-venv
+# An environment is replaced if its Python is too old or gone. Everything is then installed again.
+$(VENV)/.python: .python-version $(if $(realpath $(BIN)/python),,FORCE)
+	@$(IS_USABLE) || $(MAKE) --no-print-directory new-venv
 	@touch $@
 
-.PHONY: new-venv uv-venv
+.PHONY: FORCE new-venv uv-venv
+# It deletes only in a virtual environment, and keeps what else is stored there.
+EMPTY_VENV := [ ! -f "$(VENV)/pyvenv.cfg" ] || rm -rf "$(BIN)" "$(VENV)/lib"
+
 new-venv:
 	@command -v $(PYTHON) >/dev/null || \
 	  { echo "BitCraps needs Python $(PYTHON_VERSION) or newer, but $(PYTHON) is missing. Install it, or run make with PYTHON=PATH."; exit 2; }
 	@$(PYTHON) -c 'import venv, ensurepip' 2>/dev/null || \
 	  { echo "Python's venv module is missing. On Debian or Ubuntu: apt install python3-venv"; exit 2; }
-	rm -rf $(BIN) $(VENV)/lib
-	@if $(PYTHON) $(IS_NEW_ENOUGH); then $(PYTHON) -m venv $(VENV); else $(MAKE) --no-print-directory uv-venv; fi
+	@if $(PYTHON) $(IS_NEW_ENOUGH); then $(EMPTY_VENV); $(PYTHON) -m venv $(VENV); fi
+	@$(IS_USABLE) || $(MAKE) --no-print-directory uv-venv
 
 # `PYTHON` is too old, so it only installs uv. That finds the right version, or downloads it into .venv.
+UV_VENV := UV_PYTHON_INSTALL_DIR=$(BOOTSTRAP)/python $(BOOTSTRAP)/bin/uv venv --quiet --allow-existing \
+  --python $(PYTHON_VERSION)
 uv-venv:
 	$(PYTHON) -m venv $(BOOTSTRAP)
 	sed -n '/^uv==/,/[^\\]$$/p' requirements-dev.lock > $(BOOTSTRAP)/uv.lock
 	$(BOOTSTRAP)/bin/python -m pip --disable-pip-version-check --quiet install --require-hashes -r $(BOOTSTRAP)/uv.lock
-	@UV_PYTHON_INSTALL_DIR=$(BOOTSTRAP)/python $(BOOTSTRAP)/bin/uv venv --quiet --allow-existing --python $(PYTHON_VERSION) $(VENV) || \
+	@$(UV_VENV) $(BOOTSTRAP)/trial || \
 	  { echo "BitCraps needs Python $(PYTHON_VERSION) or newer, and could not download it. Install it, and run make again."; exit 2; }
+	@$(EMPTY_VENV)
+	@$(UV_VENV) $(VENV)
 	$(BIN)/python -m ensurepip --default-pip >/dev/null
 
 $(VENV)/.runtime: requirements.lock pyproject.toml $(VENV)/.python
