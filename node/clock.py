@@ -30,7 +30,10 @@ def monotonic_ms() -> int:
 
 
 class RunningClock(trio.abc.Clock):
-    """A clock for `trio.run` that advances only while this process is running."""
+    """A clock for `trio.run` that advances only while this process is running.
+
+    It reads `perf_counter`, which has the finest resolution on every system.
+    """
 
     def __init__(self) -> None:
         """Start the clock at 0."""

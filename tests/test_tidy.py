@@ -161,6 +161,18 @@ def check_platform(module: Module) -> Iterator[str]:
             yield f"uses {name}, which belongs in {SYSTEM_MODULES[0]}"
 
 
+def check_path_exists(module: Module) -> Iterator[str]:
+    """Report `Path.exists` in the node, which takes a disk error for a missing file."""
+    if module.path.parts[0] != "node" or str(module.path) in {"node/errors.py", "node/system.py"}:
+        return  # Those two modules lie below `node.storage`, and look at none of the node's files.
+    for node in module.nodes:
+        match node:
+            case ast.Call(func=ast.Attribute(attr="exists"), args=[]):
+                yield f"line {node.lineno} uses Path.exists instead of node.storage.files.exists"
+            case _:
+                pass
+
+
 def is_pure(path: PurePosixPath) -> bool:
     """Return True if a file, or a dotted name written as a path, is part of the `PURE` code."""
     return any(path.with_suffix("").is_relative_to(prefix) for prefix in PURE)
@@ -373,6 +385,7 @@ CHECKS: tuple[Check, ...] = (
     check_log_calls,
     check_subprocesses,
     check_platform,
+    check_path_exists,
     check_test_imports,
     check_pure,
     check_deterministic,
@@ -470,6 +483,7 @@ NOT_CODE = '    """A docstring\n    of two lines."""\n\n    # A comment.\n'
         (check_log_calls, "transport/link.py", "log.log(10, 'up n=%d remote=%s', 1, link.remote)"),
         (check_log_calls, "node/group/notices.py", "log.warning(text)"),
         (check_platform, "node/cli/web.py", "is_mac = sys.platform == 'darwin'"),
+        (check_path_exists, "node/storage/wal.py", "is_new = not path.exists()"),
         (check_platform, "node/storage/wal.py", "from os import fsync"),
         (check_pure, "consensus/simplex/coordinator.py", "import time"),
         (check_pure, "consensus/simplex/coordinator.py", "from os import path"),

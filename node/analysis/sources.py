@@ -33,7 +33,7 @@ from node.recording.run_summary import (
 )
 from node.replica.effects import ReplicaEffect
 from node.storage.config import DataDir
-from node.storage.files import is_locked
+from node.storage.files import exists, is_locked
 from node.time_format import format_time
 
 
@@ -107,7 +107,7 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
     def is_running(self) -> bool:
         """True if the node was running when its recording was read, or packed into a bundle."""
         _, was_locked = self._snapshot
-        return was_locked or (self.data_dir / RING_DIR / RUNNING_FILE).exists()
+        return was_locked or exists(self.data_dir / RING_DIR / RUNNING_FILE)
 
     def is_running_at(self, ms: int) -> bool:
         """Return True if the process that recorded the last input up to `ms` outlived that time.
@@ -207,11 +207,7 @@ def missing_recordings(paths: Sequence[Path]) -> list[str]:
     """Return a sentence about each directory among `paths` that contains no recording."""
     return [
         f"{path} contains no recording; "
-        + (
-            f"see its {LOG_FILE}"
-            if (path / LOG_FILE).exists()
-            else "a node creates one while it runs"
-        )
+        + (f"see its {LOG_FILE}" if exists(path / LOG_FILE) else "a node creates one while it runs")
         for path in paths
         if path.is_dir() and not _sources_at(path)
     ]
@@ -225,7 +221,7 @@ def recordings_of_node(path: Path) -> list[Recording]:
 
 
 def _sources_at(path: Path) -> list[Recording]:
-    if not path.exists():
+    if not exists(path):
         raise OperatorError(f"{path} does not exist; give a node's data directory or a bundle")
     root = open_bundle(path) if path.is_file() else path
     for directories in [root], root.glob("*/"), root.glob("*/*/"):

@@ -21,7 +21,7 @@ from node.cli.run_options import monitoring_options, seats_per_address_option, s
 from node.errors import OperatorError
 from node.network.public_url import PublicOptions
 from node.storage.config import DataDir
-from node.storage.files import is_locked
+from node.storage.files import exists, is_locked
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys, is_encrypted
 from node.system import is_terminal
@@ -75,7 +75,7 @@ def ask_for_passphrase(data_dir: DataDir) -> Keys | None:
     with suppress(OperatorError, OSError):
         if (
             is_terminal(sys.stdin)
-            and not (is_locked(data_dir.root) or data_dir.setting_aside.exists())
+            and not (is_locked(data_dir.root) or exists(data_dir.setting_aside))
             and is_encrypted(data_dir.identity)
         ):
             with input_validation():

@@ -19,6 +19,7 @@ from node.network.invite import parse_invite
 from node.network.server_checks import check_servers
 from node.storage.app_settings import load_app_settings
 from node.storage.config import Config, DataDir, load_internet, parse_config, read_config
+from node.storage.files import exists
 from node.storage.internet import InternetOptions, InternetSettings, choose_internet
 from node.storage.table_file import load_table
 from node.views.columns import wrap
@@ -43,7 +44,7 @@ def doctor(data_dir: DataDir, as_json: bool, internet: InternetOptions) -> int:
     configuration file, or if your current table uses it.
     """
     with input_validation():
-        is_initialized = data_dir.config.exists()
+        is_initialized = exists(data_dir.config)
         config = read_config(data_dir) if is_initialized else parse_config({"nickname": "you"})
         table_dir = data_dir.current()
         known = None if table_dir is None else load_internet(table_dir)

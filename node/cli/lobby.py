@@ -62,6 +62,7 @@ from node.results.stored_games import (
 from node.settings.new_table import default_table_name
 from node.settings.table_arguments import TableArguments
 from node.storage.config import Config, DataDir
+from node.storage.files import exists
 from node.storage.keystore import Keys
 from node.storage.player import is_new_player, player_config
 from node.storage.table_file import Table, params_of
@@ -231,7 +232,7 @@ def _check_unattended(*, is_unattended: bool) -> None:
 def _cluster_secret(data_dir: DataDir, path: Path | None, options: RunOptions) -> bytes:
     """Return the secret in `path` or in the default file, or b"". Raises `OperatorError`."""
     default = data_dir.root / CLUSTER_SECRET_FILE
-    if path is None and not default.exists():
+    if path is None and not exists(default):
         return b""
     if given_options("new_game"):
         raise OperatorError("the nodes of a cluster start each game together: leave out --new-game")

@@ -47,7 +47,7 @@ from node.recording.entries import TIME_MS_MAX
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
-from node.storage.files import atomic_file
+from node.storage.files import atomic_file, exists
 from node.system import limit_memory
 from node.time_format import format_date, format_timestamp, parse_time
 from node.views.columns import isolate_names
@@ -331,7 +331,7 @@ def show(
 def _followed(selection: _Selection) -> tuple[Path, Period]:
     """Return the directory and the period for `--follow`. The node may be in its first lobby."""
     path, *others = selection.paths
-    if others or not (recordings_of_node(path) or DataDir(path).identity.exists()):
+    if others or not (recordings_of_node(path) or exists(DataDir(path).identity)):
         raise click.UsageError("--follow needs the data directory of a single node")
     if selection.table_id:
         return selection.all_tables[-1].sources[0].data_dir, selection.period

@@ -23,7 +23,7 @@ from node.group.presence import (
 )
 from node.group.roster import Roster
 from node.replica.genesis import MEMBERS_MAX
-from node.storage.files import read_record, write_atomic
+from node.storage.files import exists, read_record, write_atomic
 from node.text_input import read_text
 
 CLUSTER_SECRET_FILE = "cluster-secret"  # noqa: S105  (it is a file name)
@@ -69,7 +69,7 @@ class Cluster:
         self.key = hmac.digest(secret, encode((group, url)), "sha256")
         self._url, self._path = url, path
         try:
-            stored = read_record(path, _TAG, _FILE_BYTES_MAX, _Stored) if path.exists() else None
+            stored = read_record(path, _TAG, _FILE_BYTES_MAX, _Stored) if exists(path) else None
         except OperatorError:
             raise OperatorError(
                 f"the list of this cluster's decisions is damaged: delete {path}, and the other "

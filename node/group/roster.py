@@ -22,7 +22,7 @@ from node.game.params import PLAYERS_MAX, BarredId
 from node.replica.genesis import SECRET_BYTES, MemberKeys, Text as Name
 from node.replica.membership import Member
 from node.replica.names import name_key
-from node.storage.files import make_directory, read_record, write_atomic
+from node.storage.files import exists, make_directory, read_record, write_atomic
 from node.texts import Text, Wording
 
 ENTRIES_MAX = PLAYERS_MAX
@@ -191,7 +191,7 @@ def stranger_note(entry: Entry, roster: Roster, names: Collection[str]) -> Wordi
 
 def load_roster(path: Path) -> Roster:
     """Return a stored roster, or an empty one. Raises `OperatorError` if the file is damaged."""
-    if not path.exists():
+    if not exists(path):
         return Roster()
     try:
         return read_record(path, _TAG, _FILE_BYTES_MAX, Roster)
@@ -215,6 +215,6 @@ def clear_roster(path: Path) -> None:
     restore the default salt and so make the group's first invite valid again. Raises
     `OperatorError`.
     """
-    if path.exists():
+    if exists(path):
         salt = os.urandom(SECRET_BYTES)
         save_roster(path, Roster(invite_salt=salt, public_salt=salt))

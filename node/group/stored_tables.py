@@ -24,7 +24,7 @@ from node.results.stored_games import StoredGame, list_games
 from node.runtime.runtime import replica_setup
 from node.storage.config import DataDir
 from node.storage.encryption import read_own_shares, without_secrets
-from node.storage.files import is_present, lock_data_dir, make_directory
+from node.storage.files import exists, is_present, lock_data_dir, make_directory
 from node.storage.internet import (
     InternetSettings,
     write_internet,
@@ -60,7 +60,7 @@ def store_new_table(
         OperatorError: A file cannot be written.
     """
     table_dir = data_dir.table_dir(table.chain_id)
-    if not table_dir.table.exists():
+    if not exists(table_dir.table):
         # Create the signing watermark first: a table file without one means that the watermark was
         # lost. A deleted table leaves its watermark behind.
         make_directory(table_dir.root)
@@ -80,7 +80,7 @@ def make_current(data_dir: DataDir, table: Table) -> None:
 
     Raises `OperatorError` if the table has been deleted meanwhile.
     """
-    if not data_dir.table_dir(table.chain_id).table.exists():
+    if not exists(data_dir.table_dir(table.chain_id).table):
         raise OperatorError(Text("table_deleted", {"table": repr(table.descriptor.name)}))
     if data_dir.current() != data_dir.table_dir(table.chain_id):
         data_dir.make_current(table.chain_id)
@@ -91,7 +91,7 @@ def has_run(data_dir: DataDir, chain_id: bytes) -> bool:
 
     The table file would not prove that, because a crash can leave a table file without a database.
     """
-    return (data_dir.table_dir(chain_id).root / STORE_FILE).exists()
+    return exists(data_dir.table_dir(chain_id).root / STORE_FILE)
 
 
 def may_have_run(data_dir: DataDir, chain_id: bytes) -> bool:
@@ -130,7 +130,7 @@ def recover_results(
     for chain_id in data_dir.table_ids():
         table_dir, stored = data_dir.table_dir(chain_id), results.own(chain_id)
         has_other_rules = stored is not None and stored.summary.rules_version != RULES_VERSION
-        if chain_id == running or has_other_rules or not table_dir.table.exists():
+        if chain_id == running or has_other_rules or not exists(table_dir.table):
             continue
         try:
             with closing(open_for_reading(table_dir.root)) as store:
@@ -158,7 +158,7 @@ def own_shares(data_dir: DataDir, keys: Keys, chain_id: bytes) -> Recovered:
     The result is empty if the table's store cannot be read, or if the node has left the table for
     one that continues its game: that one may have thrown a closed roll (PROTOCOL 15.6).
     """
-    if data_dir.table_dir(chain_id).superseded.exists():
+    if exists(data_dir.table_dir(chain_id).superseded):
         return NOTHING_RECOVERED
     try:
         return read_own_shares(data_dir.table_dir(chain_id).root, keys)

@@ -56,7 +56,7 @@ from node.results.stored_reports import StoredReports
 from node.runtime.events import EventDispatcher, StageChanged
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
-from node.storage.files import LOCK_FILE, lock_data_dir
+from node.storage.files import LOCK_FILE, exists, lock_data_dir
 from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import (
@@ -213,7 +213,7 @@ class Node:
         with lock_data_dir(self.data_dir.root) as lock, self._quotes.collecting():
             try:
                 write_mark(self.data_dir)
-                if self.options.has_home and self.data_dir.setting_aside.exists():
+                if self.options.has_home and exists(self.data_dir.setting_aside):
                     self.replace_player()
                 async with self.adapter.running(), trio.open_nursery() as nursery:
                     nursery.start_soon(self._run)
@@ -221,7 +221,7 @@ class Node:
                     nursery.cancel_scope.cancel()
             finally:
                 if not self.data_dir.table_ids():  # Leave the directory as it was.
-                    if not self.data_dir.results.exists():
+                    if not exists(self.data_dir.results):
                         system.remove(self.data_dir.version_mark)
                     system.remove_locked(lock, self.data_dir.root / LOCK_FILE)
 

@@ -34,7 +34,7 @@ from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
 from node.replica.genesis import ADDRESSES_MAX, Addresses
 from node.replica.names import validate_name
-from node.storage.files import read_checksummed, write_atomic
+from node.storage.files import exists, read_checksummed, write_atomic
 from node.storage.table_file import Table, validate_addresses
 from transport.base import Address, parse_address
 
@@ -425,7 +425,7 @@ def load_address_book(path: Path, table: Table) -> AddressBook:
     The file is only a cache, because the members announce their addresses again. One that cannot
     be read is therefore treated like a missing one.
     """
-    if path.exists():
+    if exists(path):
         try:
             record = decode_as(read_checksummed(path, _BOOK_TAG, BOOK_BYTES_MAX), _BookFile)
             return AddressBook(

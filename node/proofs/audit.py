@@ -41,6 +41,7 @@ from node.proofs.verifier import BUNDLE_BYTES_MAX, VerifiedBundle, check_bundle
 from node.replica.membership import offence_text
 from node.replica.state import encode_snapshot
 from node.storage.config import TableDir, find_table_dir
+from node.storage.files import exists
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE, FinalBlock, Store
 from node.storage.table_file import Table, load_table
@@ -169,12 +170,12 @@ def open_lineage(
 
         def find(chain_id: bytes) -> tuple[Table, StoredChain] | None:
             directory = table_dir.sibling(chain_id)
-            if not directory.table.exists():
+            if not exists(directory.table):
                 return None
             with _missing_on_error(f"the earlier table {chain_id.hex()}"):
                 earlier = load_table(directory.table)
                 _check_table_id(earlier, chain_id)
-                if not (directory.root / STORE_FILE).exists():
+                if not exists(directory.root / STORE_FILE):
                     return earlier, NO_BLOCKS
                 opened = stores.enter_context(closing(open_for_reading(directory.root)))
             return earlier, chain_of_store(opened)

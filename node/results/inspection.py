@@ -31,6 +31,7 @@ from node.runtime.runtime import replica_setup
 from node.runtime.saved_statistics import recompute_roll
 from node.storage.config import TableDir
 from node.storage.encryption import without_secrets
+from node.storage.files import exists
 from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
 from node.storage.sqlite_connection import describe_damage
@@ -149,7 +150,7 @@ def read_result(table_dir: TableDir) -> Result | None:
         OperatorError: The table file or the store is corrupt.
     """
     table = load_table(table_dir.table)
-    if not (table_dir.root / STORE_FILE).exists():
+    if not exists(table_dir.root / STORE_FILE):
         return None
     with open_store(table_dir) as store:
         return result_at(table.descriptor, _replica_of(table, store).final)
@@ -246,7 +247,7 @@ def _candidate_rolls(
         yield from reversed(rolls)
         origin = table.descriptor.origins[-1].chain_id
         table_dir = table_dir.sibling(origin)
-        if not table_dir.table.exists():
+        if not exists(table_dir.table):
             return
         if (table := load_table(table_dir.table)).chain_id != origin:
             raise OperatorError(f"{table_dir.table} belongs to another table")
@@ -264,7 +265,7 @@ def _rolls_of_move(table_dir: TableDir) -> tuple[tuple[RollLogged, ...], int]:
     except RefutedError as error:
         raise OperatorError(f"{table_dir.root} is damaged: {error}") from None
     earlier = table_dir.sibling(move.checkpoint.chain_id)
-    if not (earlier.root / STORE_FILE).exists():
+    if not exists(earlier.root / STORE_FILE):
         return move.state.rolls, 0
     with open_store(earlier) as store:
         chain, height = carried_chain(StoredChain.of(store, ()), move.checkpoint)

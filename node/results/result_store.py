@@ -32,7 +32,7 @@ from node.results.standings import (
     own_identity,
 )
 from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Match, Result, Summary, summary_id
-from node.storage.files import read_record, write_atomic
+from node.storage.files import exists, read_record, write_atomic
 from node.texts import Text
 
 __all__ = ["ResultStore", "Source"]
@@ -96,7 +96,7 @@ class ResultStore:
         self.damaged: list[str] = []
         self._load(directory.glob(f"*{SUFFIX}"))
         self.labels = Labels()
-        if (path := directory / LABELS_FILE).exists():
+        if exists(path := directory / LABELS_FILE):
             try:
                 self.labels = read_record(path, _LABELS_TAG, LABELS_BYTES_MAX, Labels)
             except OperatorError:

@@ -27,7 +27,7 @@ from node.storage.config import (
     require_no_links,
     require_not_exported,
 )
-from node.storage.files import LOCK_FILE, is_present, lock_data_dir
+from node.storage.files import LOCK_FILE, exists, is_present, lock_data_dir
 from node.storage.internet import InternetOptions
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE
@@ -328,7 +328,7 @@ def _check_deletable(data_dir: DataDir, game: StoredGame) -> None:
     if game.is_current and game.unfinished_table is not None:
         raise OperatorError(Text("delete_current_table", {"table": game.name}))
     root, height = data_dir.table_dir(game.chain_id).root, 0
-    if game.table is not None and (root / STORE_FILE).exists():
+    if game.table is not None and exists(root / STORE_FILE):
         # The result is all that can be saved of a damaged store.
         with suppress(OperatorError), closing(open_for_reading(root)) as store:
             height = store.final_height()

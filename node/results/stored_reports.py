@@ -12,7 +12,7 @@ from node.results.report import StandingsReport, build_report, find_result
 from node.results.result_store import ResultStore
 from node.runtime.saved_statistics import read_history
 from node.storage.config import DataDir
-from node.storage.files import lock_data_dir
+from node.storage.files import exists, lock_data_dir
 from node.storage.table_file import OtherVersionError
 
 
@@ -60,7 +60,7 @@ class StoredReports:
         No node may be running on the data directory.
         """
         with (
-            lock_data_dir(self._data_dir.root) if self._data_dir.results.exists() else nullcontext()
+            lock_data_dir(self._data_dir.root) if exists(self._data_dir.results) else nullcontext()
         ):
             self._open_results().set_alias(device, name)
 

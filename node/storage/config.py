@@ -19,6 +19,7 @@ from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_person_name
 from node.storage.files import (
+    exists,
     is_present,
     read_if_present,
     read_status_file,
@@ -188,7 +189,7 @@ class DataDir(msgspec.Struct, frozen=True):
 
     def tables(self) -> list[TableDir]:
         """Return the directories that have a table file, in the order of their chain ids."""
-        return [found for found in map(self.table_dir, self.table_ids()) if found.table.exists()]
+        return [found for found in map(self.table_dir, self.table_ids()) if exists(found.table)]
 
     def current(self) -> TableDir | None:
         """Return the current table's directory, or None if there is none or it was deleted.
@@ -242,7 +243,7 @@ def find_table_dir(path: Path, chain_id: bytes | None = None) -> TableDir:
         OperatorError: The data directory's current table cannot be determined.
     """
     data_dir = DataDir(path)
-    if chain_id is not None and data_dir.table_dir(chain_id).table.exists():
+    if chain_id is not None and exists(data_dir.table_dir(chain_id).table):
         return data_dir.table_dir(chain_id)
     return data_dir.current() or TableDir(path)
 
@@ -292,9 +293,9 @@ def require_not_exported(data_dir: DataDir) -> None:
     That is the case after version 0.2.0 has exported the player to another computer, and after an
     interrupted attempt to replace the player with a new one.
     """
-    if data_dir.setting_aside.exists():
+    if exists(data_dir.setting_aside):
         raise OperatorError("starting as a new player was interrupted: start the app to finish it")
-    if data_dir.moved.exists():
+    if exists(data_dir.moved):
         raise OperatorError(
             f"the seat in {data_dir.root} was exported, so its keys must not be used here: play on "
             "the computer that imported it, or choose another data directory"

@@ -20,6 +20,8 @@ from consensus.encoding import DIGEST_BYTES, DecodeError, convert_as, decode_as,
 from node import system
 from node.errors import DirectoryInUseError, FolderError, OperatorError, trying_to
 
+_NO_SUCH_PATH = errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EINVAL
+"""The errors that show that a path names nothing. Windows reports an invalid name as EINVAL."""
 LOCK_FILE = "store.lock"
 LOCK_BYTES_MAX = 20
 """The maximum size of a lock file, which holds only a process id.
@@ -156,8 +158,25 @@ def require_usable_disk(directory: Path) -> None:
             probe.write(bytes(PROBE_BYTES))
 
 
+def exists(path: Path) -> bool:
+    """Return True if there is a file or directory at `path`, or raise `OSError` if that is unknown.
+
+    `Path.exists` returns False after any error. A caller would then replace a file that it merely
+    could not reach, or ignore a restriction that the file records.
+    """
+    try:
+        path.stat()
+    except OSError as error:
+        if error.errno not in _NO_SUCH_PATH:
+            raise
+        return False
+    except ValueError:  # The name has a character that no file name can have.
+        return False
+    return True
+
+
 def is_present(path: Path) -> bool:
-    """Like `Path.exists`, but return False if this user may not look there. Never raises."""
+    """Like `exists`, but return False if this user may not look there. Never raises."""
     return os.access(path, os.F_OK)
 
 

@@ -80,7 +80,7 @@ def _repair_permissions(data_dir: DataDir) -> None:
                 "as an administrator"
             )
     private, replaceable = [data_dir.app_settings], [data_dir.app_settings, root / APP_LOG_FILE]
-    if data_dir.identity.exists():  # Otherwise, files with these names are not a node's.
+    if files.exists(data_dir.identity):  # Otherwise, files with these names are not a node's.
         private += [data_dir.identity, data_dir.tables_root, data_dir.results]
         replaceable += [data_dir.current_marker, data_dir.lobby, root / "node.log"]
         replaceable.append(data_dir.stored_lobby)
@@ -88,12 +88,12 @@ def _repair_permissions(data_dir: DataDir) -> None:
         if _is_denied(path, os.R_OK | os.W_OK):
             files.set_aside(path)
     for path in private:
-        if path.exists() and not system.is_link(path):
+        if files.exists(path) and not system.is_link(path):
             files.make_private(path)
 
 
 def _is_denied(path: Path, mode: int) -> bool:
-    return path.exists() and not os.access(path, mode)
+    return files.exists(path) and not os.access(path, mode)
 
 
 def find_spare(folder: Path) -> Path | None:

@@ -29,7 +29,13 @@ from consensus.encoding import DecodeError, Record, decode_as, encode
 from node import __version__
 from node.errors import OperatorError, trying_to
 from node.replica.genesis import RULES_VERSION
-from node.storage.files import make_private, read_checksummed, require_usable_disk, write_atomic
+from node.storage.files import (
+    exists,
+    make_private,
+    read_checksummed,
+    require_usable_disk,
+    write_atomic,
+)
 from transport.link import NO_CHAIN, Credentials
 
 VERSION = (RULES_VERSION, *map(int, re.findall(r"\d+", __version__)[:3]))
@@ -163,7 +169,7 @@ def load_keys(path: Path, passphrase: str = "") -> Keys:
 
 def _read_key_file(path: Path) -> _KeyFile:
     with trying_to(f"read {path}"):
-        if not path.exists():
+        if not exists(path):
             raise OperatorError(f"{path} does not exist", hint="create an identity with `init`")
     remedy = f"restore it from a backup, or rename the folder {path.parent} to be a new player"
     data = read_checksummed(path, _FILE_TAG, KEY_FILE_BYTES_MAX, remedy=remedy)

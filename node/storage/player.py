@@ -22,7 +22,7 @@ from node.storage.config import (
     require_unused,
     write_config,
 )
-from node.storage.files import make_directory, read_if_present, write_file
+from node.storage.files import exists, make_directory, read_if_present, write_file
 from node.storage.keystore import Keys, create_keys, is_encrypted, load_keys
 
 PASSPHRASE_VARIABLE = "BITCRAPS_PASSPHRASE"  # noqa: S105  (a name, not a secret)
@@ -40,7 +40,7 @@ def is_new_player(data_dir: DataDir) -> bool:
 def require_no_player(data_dir: DataDir) -> None:
     """Raise `OperatorError` if creating a player would overwrite a file."""
     require_unused(data_dir, ignore=data_dir.config)
-    if data_dir.config.exists():
+    if exists(data_dir.config):
         read_config(data_dir)  # Replace only settings, not another file with that name.
 
 
@@ -62,7 +62,7 @@ def player_config(
     """
     if is_new_player(data_dir):
         require_no_player(data_dir)
-    if is_new_player(data_dir) and not data_dir.config.exists():
+    if is_new_player(data_dir) and not exists(data_dir.config):
         name = _new_nickname(ask_nickname) if nickname is None else nickname
         saved = parse_config({"nickname": name})
     else:
@@ -98,7 +98,7 @@ def create_player(data_dir: DataDir, config: Config) -> Keys:
 
     The keys are written last. An interrupted call thus leaves no key file, and can be repeated.
     """
-    if not data_dir.config.exists():
+    if not exists(data_dir.config):
         write_config(data_dir, config.nickname, str(config.listen))
     return create_keys(data_dir.identity)
 

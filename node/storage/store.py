@@ -42,8 +42,8 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Body, Header, VoteKind
 from node import system
-from node.errors import OperatorError
-from node.storage.files import lock_data_dir, set_aside
+from node.errors import OperatorError, trying_to
+from node.storage.files import exists, lock_data_dir, set_aside
 from node.storage.sqlite_connection import (
     connect,
     describe_damage,
@@ -265,11 +265,11 @@ class Store:
             OperatorError: The store is missing, corrupted or from another version of BitCraps.
         """
         self.path = data_dir / STORE_FILE
-        if not self.path.exists():
+        if not exists(self.path):
             raise OperatorError(f"{data_dir} has no {STORE_FILE}: no node has run there yet")
         uri = f"{self.path.absolute().as_uri()}?mode=ro"
         log = self.path.with_name(f"{STORE_FILE}-wal")
-        if not (log.exists() or system.is_writable(data_dir)):
+        if not (exists(log) or system.is_writable(data_dir)):
             # otherwise SQLite tries to create a log in this read-only directory
             uri += "&immutable=1"
         with self._reading(), ExitStack() as resources:
@@ -562,7 +562,9 @@ class NodeStore(Store):
         self._watermark = watermark
         with ExitStack() as resources:
             resources.enter_context(lock_data_dir(data_dir))
-            if not path.exists():
+            with trying_to(f"read {path}"):
+                is_new = not exists(path)
+            if is_new:
                 _create(path, chain_id, owner)
             else:
                 check_log(path)

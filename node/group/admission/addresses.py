@@ -18,7 +18,7 @@ from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
 from node.group.presence import SHARED_ADDRESSES_MAX, SharedAddress
 from node.replica.membership import Member, Membership
-from node.storage.files import read_record, write_atomic
+from node.storage.files import exists, read_record, write_atomic
 from node.views.lobby import AddressState, AddressView
 
 SEATS_PER_ADDRESS = 20
@@ -173,7 +173,7 @@ def to_share(views: Iterable[AddressView]) -> tuple[SharedAddress, ...]:
 
 def load_addresses(path: Path, limit: int) -> Addresses:
     """Return a stored list, or an empty one. Raises `OperatorError` if the file is damaged."""
-    if not path.exists():
+    if not exists(path):
         return Addresses(limit)
     try:
         return Addresses(limit, read_record(path, _TAG, _FILE_BYTES_MAX, StoredAddresses))

@@ -51,6 +51,7 @@ from node.replica.genesis import RULES_VERSION, Descriptor, chain_id_of, lobby_i
 from node.results.stored_games import hides_address, latest_game, list_games
 from node.storage import keystore
 from node.storage.config import load_internet
+from node.storage.files import exists
 from node.storage.internet import (
     InternetSettings,
     choose_internet,
@@ -385,7 +386,7 @@ class Joiner:
         group, chain_id = self._group, chain_id_of(descriptor)
         void = load_void_signatures(group.player.data_dir, descriptor.continues or chain_id)
         is_void = Signatures(identity=group.identity, void=void).is_void(descriptor)
-        is_superseded = group.player.data_dir.table_dir(chain_id).superseded.exists()
+        is_superseded = exists(group.player.data_dir.table_dir(chain_id).superseded)
         return is_superseded or (is_void and not has_final_block(group.results, descriptor))
 
     def _unfinished_table(self) -> Table | None:

@@ -20,6 +20,7 @@ from node.results.result_store import ResultStore
 from node.results.standings import Decision, HeldResult, Source
 from node.results.summary import Status
 from node.runtime.runtime import ProtocolRuntime
+from node.storage.files import exists
 from node.storage.journal import open_for_reading
 from node.texts import Text
 
@@ -46,7 +47,7 @@ class OwnHistory:
         is_over = self._results.counts_finished_match(self._runtime.table.chain_id)
         if is_over and not branch.is_finished:
             return False
-        if not self._data_dir.table_dir(branch.chain_id).superseded.exists():
+        if not exists(self._data_dir.table_dir(branch.chain_id).superseded):
             return True
         own = self._results.own(branch.chain_id)
         return own is not None and may_go_back(own.summary.validators, self._group.identity)

@@ -11,6 +11,7 @@ from tempfile import TemporaryDirectory
 
 from node.errors import OperatorError
 from node.network.site_link import API_VERSION
+from node.storage.files import exists
 from node.web.static_files import assemble_page, read_build
 
 _HEAD = """<html lang="en" data-site>
@@ -42,7 +43,7 @@ def write_site(directory: Path) -> Path:
     """
     files = _site_files()
     folder = directory / API_VERSION
-    if folder.exists() or folder.is_symlink():
+    if exists(folder) or folder.is_symlink():
         if all(_has_content(folder / name, content) for name, content in files.items()):
             return folder
         raise OperatorError(

@@ -1,5 +1,6 @@
 """The store keeps every acknowledged record and reports corrupted data (PROTOCOL 9)."""
 
+import errno
 import os
 import random
 import shutil
@@ -95,6 +96,25 @@ def reopen(journal: NodeStore) -> NodeStore:
 def test_sample_records_and_erasures_cover_every_record_type() -> None:
     kinds = {*map(type, sample_records()), EpochKeysErased, FetchEnded, EvidenceErased}
     assert kinds == set(get_args(LogRecord))
+
+
+def test_store_is_not_replaced_if_a_disk_error_hides_it(
+    journal: NodeStore, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    journal.append(sample_records())
+    stored, stat = journal.load(), os.stat
+
+    def failing_stat(path: Path, *, follow_symlinks: bool = True) -> os.stat_result:
+        if str(path) == str(journal.path):
+            raise OSError(errno.EIO, "Input/output error")
+        return stat(path, follow_symlinks=follow_symlinks)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(os, "stat", failing_stat)
+        with pytest.raises(OperatorError, match=r"cannot read .*: Input/output error"):
+            reopen(journal)
+    with closing(reopen(journal)) as reopened:
+        assert reopened.load() == stored
 
 
 def test_erased_epoch_keys_and_shares_are_wiped_from_the_file(
