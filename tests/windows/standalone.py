@@ -10,6 +10,7 @@ import re
 import shutil
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -168,9 +169,15 @@ def test_linux_and_windows_files_play_a_game_and_verify_each_other(
         assert "Traceback" not in log.read_text("utf-8")
 
 
+SYSTEM_LIBRARIES = {"libgcc_s.so.1"} | (
+    set() if Path(sys.base_prefix, "lib/libssl.so.3").exists() else {"libssl.so.3"}
+)
+"""What the Linux file takes from the system. Some builds of Python bring their own OpenSSL."""
+
+
 @pytest.mark.parametrize(
     ("name", "parts"),
-    [("linux", {"dbus-fast", "libssl.so.3"}), ("windows", {"winrt-runtime"})],
+    [("linux", {"dbus-fast", *SYSTEM_LIBRARIES}), ("windows", {"winrt-runtime"})],
 )
 def test_file_shows_its_commands_and_its_licenses(
     name: str, parts: set[str], systems: dict[str, System]
