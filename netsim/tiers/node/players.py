@@ -421,6 +421,9 @@ class Player:
                 return buttons.UNLOCK
             if view.paused_by and self._undoes():
                 return buttons.UNPAUSE
+        elif view.paused_by and self._party.is_healed and not (view.ended or view.next_game.text):
+            # A paused table says that it has stalled only to a player who tries to play on.
+            return None if view.offer else buttons.UNPAUSE
         return self._approve(view.join_requests)
 
     def _choose_next_game(self, view: TableView) -> Press | None:
