@@ -35,10 +35,11 @@ class TerminalDriver:
     def type(self, line: str) -> None:
         self.lines.send_nowait(f"{line}\n")
 
-    async def expect(self, expected: str) -> None:
-        """Wait until `expected` appears in the output, then discard the output through it."""
+    async def expect(self, *expected: str) -> None:
+        """Wait for all these texts in any order, then discard the output through the last one."""
         with trio.move_on_after(20):
-            while expected not in self.text:
+            while not all(text in self.text for text in expected):
                 await self._changed.wait()
-        assert expected in self.text
-        self.text = self.text.partition(expected)[2]
+        for text in expected:
+            assert text in self.text
+        self.text = self.text[max(self.text.index(text) + len(text) for text in expected) :]
