@@ -169,7 +169,7 @@ def test_linux_and_windows_files_play_a_game_and_verify_each_other(
         assert "Traceback" not in log.read_text("utf-8")
 
 
-SYSTEM_LIBRARIES = {"libgcc_s.so.1"} | (
+BUNDLED_LIBRARIES = {"libgcc_s.so.1"} | (
     set() if Path(sys.base_prefix, "lib/libssl.so.3").exists() else {"libssl.so.3"}
 )
 """What the Linux file takes from the system. Some builds of Python bring their own OpenSSL."""
@@ -177,7 +177,7 @@ SYSTEM_LIBRARIES = {"libgcc_s.so.1"} | (
 
 @pytest.mark.parametrize(
     ("name", "parts"),
-    [("linux", {"dbus-fast", *SYSTEM_LIBRARIES}), ("windows", {"winrt-runtime"})],
+    [("linux", {"dbus-fast", *BUNDLED_LIBRARIES}), ("windows", {"winrt-runtime"})],
 )
 def test_file_shows_its_commands_and_its_licenses(
     name: str, parts: set[str], systems: dict[str, System]
