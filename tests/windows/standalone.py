@@ -185,7 +185,8 @@ def test_file_shows_its_commands_and_its_licenses(
     assert re.search(r"--licenses.*\n(.*\n)* +doctor +\w", systems[name].run("node", "--help"))
     text = systems[name].run("node", "--licenses")
     titles = {title.replace("_", "-") for title in re.findall(r"(?m)^={80}\n(\S+).*\n={80}", text)}
-    assert titles >= {"BitCraps", "Python", "pyinstaller", "trio", "zeroconf", "bleak", *parts}
+    assert titles >= {"BitCraps", "Python", "pyinstaller", "trio", "zeroconf", "bleak"}
+    assert titles >= {part.replace("_", "-") for part in parts}
     assert titles >= {"@noble/curves", "@noble/hashes", "wcwidth"}
     assert "GNU LESSER GENERAL PUBLIC LICENSE" in text
 
