@@ -239,7 +239,7 @@ export async function followApp(listener) {
   addEventListener("pageshow", (event) => event.persisted && wake());
   addEventListener("online", wake);
   setInterval(lookForBetterServer, SERVER_CHECK_MS);
-  for (let failures = 0; ; ) {
+  for (let failures = 0; ;) {
     while (isIdle()) await pause();
     const [attempt, source] = [connection, server];
     const failure = await attempt.run(failures);

@@ -75,7 +75,7 @@ export const sendAction = (envelope, chain, source) =>
 
 /** Send all actions that need it, oldest first. A node does not wait long for one after a gap. */
 async function flushActions() {
-  for (let socket = null; actions.size && !socket; ) {
+  for (let socket = null; actions.size && !socket;) {
     socket = await readySocket();
     for (const action of actions)
       if (isAbandoned(action.source) || action.chain !== shownChain())
@@ -114,7 +114,7 @@ function finish(action, results, answeredBy) {
  */
 export const sendJoin = (request, onReply, signal) =>
   stayConnected(async () => {
-    for (let failures = 0; ; ) {
+    for (let failures = 0; ;) {
       const socket = await readySocket();
       if (signal.aborted) return;
       if (!socket) continue;

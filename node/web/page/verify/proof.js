@@ -44,7 +44,7 @@ export function diceFromProof(proof, { serial, number, dice: { length }, game })
   const seed = digest("roll", proof);
   const start = digest("dice", [...seed, ...uint64Bytes(serial), ...uint64Bytes(number)]);
   const dice = [];
-  for (let block = start, counter = 0; dice.length < length; ) {
+  for (let block = start, counter = 0; dice.length < length;) {
     for (const byte of block) if (byte < 252 && dice.length < length) dice.push((byte % 6) + 1);
     counter += 1;
     block = digest(`${game}/dice`, [...start, ...uint64Bytes(counter).slice(4)]);
