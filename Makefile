@@ -61,11 +61,11 @@ generated: $(VENV)/.dev
 	@$(PYTEST) tests/node/web/test_bundle.py >/dev/null || $(MAKE) --no-print-directory page
 
 # Builds node/web/static from node/web/page. Needs Node.js.
-page: node_modules/.package-lock.json
+page: node_modules/.installed
 	npm run --silent build
 
 # Runs the app with a page that has source maps, and that is rebuilt after each change.
-watch: $(VENV)/.runtime node_modules/.package-lock.json
+watch: $(VENV)/.runtime node_modules/.installed
 	npm run --silent build -- --watch runs/page -- $(BIN)/bitcraps $(or $(ARGS),app --data runs/watch)
 
 # The checks are independent, and mypy uses one core, so they run in parallel.
@@ -83,7 +83,7 @@ mypy-linux mypy-win32 mypy-darwin: mypy-%: $(VENV)/.dev
 
 check-js:
 ifneq ($(shell command -v npm),)
-	$(MAKE) node_modules/.package-lock.json
+	$(MAKE) node_modules/.installed
 	npm run --silent check
 else
 	@echo "Node.js is not installed, so the JavaScript was not checked."
@@ -333,8 +333,10 @@ $(VENV)/.dist: requirements-dist.lock $(VENV)/.test
 	$(PIP) install --require-hashes -r requirements-dist.lock
 	@touch $@
 
-node_modules/.package-lock.json: package-lock.json
+# npm's own .package-lock.json cannot be the stamp, because `make locks` rewrites it and installs nothing.
+node_modules/.installed: package-lock.json
 	npm ci --silent --ignore-scripts
+	@touch $@
 
 clean:
 	rm -rf $(VENV) node_modules .mypy_cache .ruff_cache .pytest_cache .hypothesis

@@ -57,7 +57,7 @@ def apply_listing(clone: Path, language: str, listing: str) -> None:
 
 def run_make(clone: Path, line: str) -> None:
     """Run a `make` command with this test's packages, and let it install none."""
-    installed = ("-o", f"{sys.prefix}/.dev", "-o", "node_modules/.package-lock.json")
+    installed = ("-o", f"{sys.prefix}/.dev", "-o", "node_modules/.installed")
     options = (*installed, f"VENV={sys.prefix}", f"MAKE=make {' '.join(installed)}")
     variables = {"PYTHONPATH": str(clone), "PYTEST_ADDOPTS": f"-o 'testpaths={GENERATORS}'"}
     subprocess.run([*line.split(), *options], cwd=clone, env=os.environ | variables, check=True)
