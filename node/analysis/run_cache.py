@@ -22,7 +22,7 @@ from node.errors import OperatorError
 from node.recording.entries import INPUT, RUN_REPORT, RUN_START, Entry, RunReportEntry
 from node.recording.ring_buffer import Gap, RingReader, RingSegment, is_late
 from node.recording.run_summary import RunReport, is_valid_report
-from node.storage.files import is_present, write_file
+from node.storage.files import write_file
 from node.system import user_directory
 
 CACHE_BYTES_MAX = 128 << 20
@@ -122,7 +122,7 @@ def map_runs_cached(
     """
     directory = user_directory("cache")
     paths = [directory / f"{_cache_key(run)}.{result_name}" if directory else None for run in runs]
-    cached_flags = [path is not None and is_present(path) for path in paths]
+    cached_flags = [path is not None and path.is_file() for path in paths]
     missing = [run for run, is_cached in zip(runs, cached_flags, strict=True) if not is_cached]
     with ExitStack() as stack:
         if directory:

@@ -32,7 +32,7 @@ from node.results.standings import (
     own_identity,
 )
 from node.results.summary import ENTRIES_MAX, EVIDENCE_BYTES_MAX, Match, Result, Summary, summary_id
-from node.storage.files import exists, read_record, write_atomic
+from node.storage.files import exists, list_directory, read_record, write_atomic
 from node.texts import Text
 
 __all__ = ["ResultStore", "Source"]
@@ -84,6 +84,8 @@ class ResultStore:
 
         `identity` is this node's identity key, which is recorded as the sender of its own results.
         A store that `is_limited` holds no results until `limit_to` names a game.
+
+        Raises `OperatorError` if a disk error keeps it from listing the directory.
         """
         self._directory, self._own_identity = directory, identity
         self._only_game = (b"", b"") if is_limited else None  # With its group's id first.
@@ -94,7 +96,7 @@ class ResultStore:
         self._people: dict[bytes, People] = {}
         self._stacks: dict[tuple[bytes, bytes], dict[str, int]] = {}
         self.damaged: list[str] = []
-        self._load(directory.glob(f"*{SUFFIX}"))
+        self._load(path for path in list_directory(directory) if path.name.endswith(SUFFIX))
         self.labels = Labels()
         if exists(path := directory / LABELS_FILE):
             try:

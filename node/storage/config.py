@@ -21,6 +21,7 @@ from node.replica.names import normalize_name, validate_person_name
 from node.storage.files import (
     exists,
     is_present,
+    list_directory,
     read_if_present,
     read_status_file,
     require_regular,
@@ -182,9 +183,12 @@ class DataDir(msgspec.Struct, frozen=True):
         return TableDir(self.tables_root / chain_id.hex())
 
     def table_ids(self) -> list[bytes]:
-        """Return the sorted chain ids of the tables that this user can read, also deleted ones."""
-        paths = self.tables_root.glob("*/")
-        names = sorted(path.name for path in paths if os.access(path, os.R_OK | os.X_OK))
+        """Return the sorted chain ids of the tables that this user can read, also deleted ones.
+
+        Raises `OperatorError` after a disk error.
+        """
+        paths = filter(Path.is_dir, list_directory(self.tables_root))
+        names = [path.name for path in paths if os.access(path, os.R_OK | os.X_OK)]
         return [bytes.fromhex(name) for name in names if CHAIN_ID_HEX.fullmatch(name)]
 
     def tables(self) -> list[TableDir]:

@@ -176,8 +176,23 @@ def exists(path: Path) -> bool:
 
 
 def is_present(path: Path) -> bool:
-    """Like `exists`, but return False if this user may not look there. Never raises."""
-    return os.access(path, os.F_OK)
+    """Like `exists`, but return False if this user may not look there.
+
+    Raises `OperatorError` after any other error.
+    """
+    with trying_to(f"read {path}"), suppress(PermissionError):
+        return exists(path)
+    return False
+
+
+def list_directory(path: Path) -> list[Path]:
+    """Return the sorted contents of a directory, or none if it is missing or closed to this user.
+
+    Raises `OperatorError` after any other error. `Path.glob` would find nothing instead.
+    """
+    with trying_to(f"read {path}"), suppress(PermissionError, NotADirectoryError):
+        return sorted(path.iterdir()) if exists(path) else []
+    return []
 
 
 def set_aside(path: Path) -> None:

@@ -31,7 +31,8 @@ def find_folder(path: Path) -> Path:
     for _ in range(REDIRECTS_MAX):
         if spare := next(filter(_is_chosen, _spares(path)), None):
             path = spare
-        elif files.is_present(file := path / REDIRECT_FILE):
+        elif _has_redirect(path):
+            file = path / REDIRECT_FILE
             data = files.read_if_present(file, PATH_BYTES_MAX) or b""
             try:
                 text = decode_text(data).strip()
@@ -47,6 +48,13 @@ def find_folder(path: Path) -> Path:
         else:
             return path
     raise OperatorError(f"more than {REDIRECTS_MAX} files {REDIRECT_FILE} lead to {path}")
+
+
+def _has_redirect(folder: Path) -> bool:
+    try:
+        return files.is_present(folder / REDIRECT_FILE)
+    except OperatorError as error:
+        raise FolderError(folder, str(error)) from None
 
 
 @contextmanager

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import digest
 from netsim.cluster.genesis import build_signed_table
+from node.errors import OperatorError
 from node.group.stored_tables import store_new_table
 from node.recording.ring_buffer import RING_DIR
 from node.replica.genesis import Origin
@@ -29,6 +30,7 @@ from node.storage.table_file import Table, sign_accept
 from node.storage.watermark import SigningWatermark
 from tests.node.processes import read_files
 from tests.node.results.summaries import key_of, result_of
+from tests.node.storage.disk_errors import DISK_ERROR, hidden_by_disk_error
 
 KEYS, GROUP, PART_BYTES = Keys(bytes(32)), bytes(16), 100_000
 ME, PEER = key_of("Server"), key_of("Second")
@@ -125,6 +127,20 @@ def test_game_that_was_not_begun_by_this_server_stays_although_it_plays_on_there
     for table in FIRST, moved, SECOND, THIRD:
         server.play(table)
     server.assert_holds(FIRST, moved, THIRD)
+
+
+def test_game_whose_database_a_disk_error_hides_is_not_taken_for_a_new_one(tmp_path: Path) -> None:
+    server = Server(tmp_path, kept=1)
+    server.play(FIRST, is_attended=True)
+    for path in tmp_path.rglob("*.result"):
+        path.unlink()
+    server.restart()
+    database = server.data_dir.table_dir(FIRST.chain_id).root / STORE_FILE
+    with hidden_by_disk_error(database), pytest.raises(OperatorError, match=DISK_ERROR):
+        server.play(FIRST)
+    for table in FIRST, SECOND:
+        server.play(table)
+    server.assert_holds(FIRST, SECOND)
 
 
 def test_lost_list_deletes_nothing(tmp_path: Path) -> None:

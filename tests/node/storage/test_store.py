@@ -1,6 +1,5 @@
 """The store keeps every acknowledged record and reports corrupted data (PROTOCOL 9)."""
 
-import errno
 import os
 import random
 import shutil
@@ -46,6 +45,7 @@ from node.errors import OperatorError
 from node.storage import store
 from node.storage.files import LOCK_FILE, lock_data_dir
 from node.storage.store import NodeStore, Store
+from tests.node.storage.disk_errors import DISK_ERROR, hidden_by_disk_error
 from tests.node.storage.records import final, read_everything, roll, snapshot, vote
 from tests.node.storage.store_child import CHAIN_ID, OWNER, block_at
 
@@ -98,21 +98,11 @@ def test_sample_records_and_erasures_cover_every_record_type() -> None:
     assert kinds == set(get_args(LogRecord))
 
 
-def test_store_is_not_replaced_if_a_disk_error_hides_it(
-    journal: NodeStore, monkeypatch: pytest.MonkeyPatch
-) -> None:
+def test_store_is_not_replaced_if_a_disk_error_hides_it(journal: NodeStore) -> None:
     journal.append(sample_records())
-    stored, stat = journal.load(), os.stat
-
-    def failing_stat(path: Path, *, follow_symlinks: bool = True) -> os.stat_result:
-        if str(path) == str(journal.path):
-            raise OSError(errno.EIO, "Input/output error")
-        return stat(path, follow_symlinks=follow_symlinks)
-
-    with monkeypatch.context() as patch:
-        patch.setattr(os, "stat", failing_stat)
-        with pytest.raises(OperatorError, match=r"cannot read .*: Input/output error"):
-            reopen(journal)
+    stored = journal.load()
+    with hidden_by_disk_error(journal.path), pytest.raises(OperatorError, match=DISK_ERROR):
+        reopen(journal)
     with closing(reopen(journal)) as reopened:
         assert reopened.load() == stored
 

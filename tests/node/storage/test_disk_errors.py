@@ -1,0 +1,51 @@
+"""A file that a disk error hides is never taken for a missing one."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from node.errors import FolderError, OperatorError
+from node.results.result_store import ResultStore
+from node.storage.config import DataDir
+from node.storage.files import write_file
+from node.storage.folder import REDIRECT_FILE, find_folder
+from node.storage.stored_lobby import delete_lobby
+from node.storage.version_mark import require_not_newer
+from tests.node.storage.disk_errors import DISK_ERROR, hidden_by_disk_error
+
+CHAIN_ID = bytes(32)
+
+
+@pytest.fixture
+def data_dir(tmp_path: Path) -> DataDir:
+    data_dir = DataDir(tmp_path)
+    data_dir.make_current(CHAIN_ID)
+    for path in data_dir.table_dir(CHAIN_ID).table, data_dir.stored_lobby, data_dir.version_mark:
+        write_file(path, b"", replace=False)
+    data_dir.results.mkdir()
+    return data_dir
+
+
+CASES: dict[str, tuple[Callable[[DataDir], Path], Callable[[DataDir], object]]] = {
+    "current table": (lambda data: data.table_dir(CHAIN_ID).table, DataDir.current),
+    "tables": (lambda data: data.tables_root, DataDir.table_ids),
+    "results": (lambda data: data.results, lambda data: ResultStore(data.results, b"")),
+    "stored lobby": (lambda data: data.stored_lobby, delete_lobby),
+    "version mark": (lambda data: data.version_mark, require_not_newer),
+}
+"""For each case, the path that the error hides and an operation that depends on that path."""
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_operation_fails_instead_of_going_on_without_the_file(data_dir: DataDir, case: str) -> None:
+    hidden, operation = CASES[case]
+    with hidden_by_disk_error(hidden(data_dir)), pytest.raises(OperatorError, match=DISK_ERROR):
+        operation(data_dir)
+
+
+def test_folder_whose_redirect_is_hidden_is_not_used_and_counts_as_unusable(tmp_path: Path) -> None:
+    (redirect := tmp_path / REDIRECT_FILE).write_text(str(tmp_path / "elsewhere"), "utf-8")
+    with hidden_by_disk_error(redirect), pytest.raises(FolderError, match=DISK_ERROR) as raised:
+        find_folder(tmp_path)
+    assert raised.value.folder == tmp_path
