@@ -100,7 +100,6 @@ async def test_late_joiner_plays_on_without_address_book_and_after_the_remedy_fo
     await computers.view("carla", lambda view: view.layout == 10)
 
 
-@pytest.mark.usefixtures("capsys")  # `join` logs the lost store, which must start no thread.
 @pytest.mark.parametrize("has_moved", [False, True], ids=["same table", "continued"])
 async def test_late_joiner_without_address_book_and_store_returns_with_an_invite(
     computers: Computers, *, has_moved: bool

@@ -4,9 +4,10 @@ A command is complete from its arguments to its exit code, except that it has no
 no standard input, and it is cancelled instead of getting a signal.
 """
 
+import io
 import re
 from collections.abc import Awaitable, Callable, Sequence
-from contextlib import suppress
+from contextlib import redirect_stderr, suppress
 from contextvars import ContextVar
 from pathlib import Path
 from typing import Any
@@ -56,7 +57,8 @@ class Command:
         """Let the command line prepare its asynchronous part, and then run that."""
         _CURRENT.set(self)
         mains: list[Callable[[], Awaitable[object]]] = []
-        with pytest.MonkeyPatch.context() as patch:
+        # A log on a real file would be written by a thread, which a simulation must not start.
+        with pytest.MonkeyPatch.context() as patch, redirect_stderr(io.StringIO()):
             for module in "lobby", "play":
                 patch.setattr(
                     f"node.cli.{module}.run_until_ended", lambda main, **_: mains.append(main)
