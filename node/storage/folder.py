@@ -136,5 +136,8 @@ def _prepare(spare: Path) -> None:
 
 
 def _is_chosen(spare: Path) -> bool:
-    # Another user can create a folder of this name, with a key that they know.
-    return files.is_present(spare / SPARE_FILE) and system.is_own(spare)
+    try:
+        # Another user can create a folder of this name, with a key that they know.
+        return files.is_present(spare / SPARE_FILE) and system.is_own(spare)
+    except OperatorError:  # A failed home directory must not block the folders on other disks.
+        return False

@@ -5,11 +5,12 @@ from pathlib import Path
 
 import pytest
 
+from node import system
 from node.errors import FolderError, OperatorError
 from node.results.result_store import ResultStore
 from node.storage.config import DataDir
 from node.storage.files import write_file
-from node.storage.folder import REDIRECT_FILE, find_folder
+from node.storage.folder import REDIRECT_FILE, SPARE_FILE, choose_spare, find_folder, find_spare
 from node.storage.stored_lobby import delete_lobby
 from node.storage.version_mark import require_not_newer
 from tests.node.storage.disk_errors import DISK_ERROR, hidden_by_disk_error
@@ -49,3 +50,17 @@ def test_folder_whose_redirect_is_hidden_is_not_used_and_counts_as_unusable(tmp_
     with hidden_by_disk_error(redirect), pytest.raises(FolderError, match=DISK_ERROR) as raised:
         find_folder(tmp_path)
     assert raised.value.folder == tmp_path
+
+
+@pytest.mark.posix("HOME names the home directory")
+def test_disk_error_in_the_home_directory_does_not_block_folders_elsewhere(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("HOME", str(tmp_path / "home"))
+    monkeypatch.setattr(system, "LOCAL_DISK_DIR", tmp_path)
+    spare_at_home = find_spare(folder := tmp_path / "data")
+    assert spare_at_home is not None
+    with hidden_by_disk_error(spare_at_home / SPARE_FILE):
+        assert find_folder(folder) == folder
+        choose_spare(folder, spare := tmp_path / spare_at_home.name)
+        assert find_folder(folder) == spare
