@@ -21,6 +21,7 @@ from node.replica.names import normalize_name, validate_person_name
 from node.storage.files import (
     exists,
     is_present,
+    is_taken,
     list_directory,
     read_if_present,
     read_status_file,
@@ -285,7 +286,7 @@ def require_unused(data_dir: DataDir, *, ignore: Path) -> None:
     own there with a name that the node uses, such as `lobby.txt`. The path `ignore` is not checked.
     """
     for path in (data_dir.root / name for name in (*NODE_FILES, *NODE_DIRS)):
-        if path != ignore and os.path.lexists(path):
+        if path != ignore and is_taken(path):
             raise OperatorError(
                 f"{path} already exists and will not be overwritten: choose another data directory"
             )

@@ -50,7 +50,7 @@ reading that byte, so the content starts after it.
 
 def require_absent(path: Path) -> None:
     """Raise `OperatorError` if `path` exists, even as a dangling symbolic link."""
-    if os.path.lexists(path):
+    if is_taken(path):
         raise OperatorError(f"{path} already exists and will not be overwritten")
 
 
@@ -158,14 +158,14 @@ def require_usable_disk(directory: Path) -> None:
             probe.write(bytes(PROBE_BYTES))
 
 
-def exists(path: Path) -> bool:
+def exists(path: Path, *, follow_symlinks: bool = True) -> bool:
     """Return True if there is a file or directory at `path`, or raise `OSError` if that is unknown.
 
     `Path.exists` returns False after any error. A caller would then replace a file that it merely
     could not reach, or ignore a restriction that the file records.
     """
     try:
-        path.stat()
+        path.stat(follow_symlinks=follow_symlinks)
     except OSError as error:
         if error.errno not in _NO_SUCH_PATH:
             raise
@@ -182,6 +182,13 @@ def is_present(path: Path) -> bool:
     """
     with trying_to(f"read {path}"), suppress(PermissionError):
         return exists(path)
+    return False
+
+
+def is_taken(path: Path) -> bool:
+    """Like `is_present`, but also return True for a dangling symbolic link."""
+    with trying_to(f"read {path}"), suppress(PermissionError):
+        return exists(path, follow_symlinks=False)
     return False
 
 

@@ -22,7 +22,7 @@ from node.storage.config import (
     require_unused,
     write_config,
 )
-from node.storage.files import exists, make_directory, read_if_present, write_file
+from node.storage.files import exists, is_taken, make_directory, read_if_present, write_file
 from node.storage.keystore import Keys, create_keys, is_encrypted, load_keys
 
 PASSPHRASE_VARIABLE = "BITCRAPS_PASSPHRASE"  # noqa: S105  (a name, not a secret)
@@ -33,8 +33,8 @@ NO_PASSPHRASE = (
 
 
 def is_new_player(data_dir: DataDir) -> bool:
-    """Return True if a data directory has neither keys nor tables."""
-    return not (os.path.lexists(data_dir.identity) or data_dir.table_ids())
+    """Return True if a data directory has neither keys nor tables. Raises `OperatorError`."""
+    return not (is_taken(data_dir.identity) or data_dir.table_ids())
 
 
 def require_no_player(data_dir: DataDir) -> None:
@@ -123,16 +123,16 @@ def replace_player(data_dir: DataDir) -> Path:
     with trying_to(f"set the old player aside in {old.root}"):
         moved = old.identity, old.current_marker, old.stored_lobby, old.tables_root, old.results
         for path in moved:
-            if os.path.lexists(source := data_dir.root / path.name) and not os.path.lexists(path):
+            if is_taken(source := data_dir.root / path.name) and not is_taken(path):
                 system.replace(source, path)
         if (settings := read_if_present(data_dir.config, CONFIG_BYTES_MAX)) is not None:
             write_file(old.config, settings, replace=True)
         system.sync_directory(old.root)
         system.sync_directory(data_dir.root)
-        if not os.path.lexists(data_dir.identity):
+        if not is_taken(data_dir.identity):
             create_keys(data_dir.identity)
         names = (data_dir.root / f"old-player-{number}" for number in count(1))
-        system.replace(old.root, target := next(p for p in names if not os.path.lexists(p)))
+        system.replace(old.root, target := next(p for p in names if not is_taken(p)))
         system.sync_directory(data_dir.root)
     return target
 

@@ -25,6 +25,6 @@ def hidden_by_disk_error(hidden: Path) -> Iterator[None]:
         raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
 
     with pytest.MonkeyPatch.context() as patch:
-        for name in "stat", "access", "scandir":
+        for name in "stat", "lstat", "access", "scandir":
             patch.setattr(os, name, partial(failing, getattr(os, name)))
         yield

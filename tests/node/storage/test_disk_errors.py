@@ -11,6 +11,8 @@ from node.results.result_store import ResultStore
 from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.folder import REDIRECT_FILE, SPARE_FILE, choose_spare, find_folder, find_spare
+from node.storage.keystore import create_keys
+from node.storage.player import is_new_player, replace_player
 from node.storage.stored_lobby import delete_lobby
 from node.storage.version_mark import require_not_newer
 from tests.node.storage.disk_errors import DISK_ERROR, hidden_by_disk_error
@@ -64,3 +66,15 @@ def test_disk_error_in_the_home_directory_does_not_block_folders_elsewhere(
         assert find_folder(folder) == folder
         choose_spare(folder, spare := tmp_path / spare_at_home.name)
         assert find_folder(folder) == spare
+
+
+@pytest.mark.parametrize(
+    "operation", [lambda data: create_keys(data.identity), replace_player, is_new_player]
+)
+def test_hidden_key_is_not_replaced(tmp_path: Path, operation: Callable[[DataDir], object]) -> None:
+    data_dir = DataDir(tmp_path)
+    create_keys(data_dir.identity)
+    key = data_dir.identity.read_bytes()
+    with hidden_by_disk_error(data_dir.identity), pytest.raises(OperatorError, match=DISK_ERROR):
+        operation(data_dir)
+    assert data_dir.identity.read_bytes() == key
