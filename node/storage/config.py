@@ -188,9 +188,14 @@ class DataDir(msgspec.Struct, frozen=True):
 
         Raises `OperatorError` after a disk error.
         """
-        paths = filter(Path.is_dir, list_directory(self.tables_root))
-        names = [path.name for path in paths if os.access(path, os.R_OK | os.X_OK)]
-        return [bytes.fromhex(name) for name in names if CHAIN_ID_HEX.fullmatch(name)]
+        return [
+            bytes.fromhex(path.name)
+            for path in list_directory(self.tables_root)
+            if CHAIN_ID_HEX.fullmatch(path.name)
+            and is_present(path)  # The next two checks would hide a disk error.
+            and path.is_dir()
+            and os.access(path, os.R_OK | os.X_OK)
+        ]
 
     def tables(self) -> list[TableDir]:
         """Return the directories that have a table file, in the order of their chain ids."""

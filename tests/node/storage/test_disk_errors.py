@@ -33,6 +33,7 @@ def data_dir(tmp_path: Path) -> DataDir:
 CASES: dict[str, tuple[Callable[[DataDir], Path], Callable[[DataDir], object]]] = {
     "current table": (lambda data: data.table_dir(CHAIN_ID).table, DataDir.current),
     "tables": (lambda data: data.tables_root, DataDir.table_ids),
+    "one table": (lambda data: data.table_dir(CHAIN_ID).root, DataDir.table_ids),
     "results": (lambda data: data.results, lambda data: ResultStore(data.results, b"")),
     "stored lobby": (lambda data: data.stored_lobby, delete_lobby),
     "version mark": (lambda data: data.version_mark, require_not_newer),
