@@ -114,6 +114,10 @@ class FolderError(OperatorError):
         self.folder = folder
 
 
+class DiskError(OperatorError):
+    """Raised when the system fails to read a file that may be intact, and so must be kept."""
+
+
 class DirectoryInUseError(OperatorError):
     """Raised when another process holds the lock of a data directory."""
 
@@ -143,7 +147,7 @@ def trying_to(action: str) -> Iterator[None]:
 def is_explained(error: BaseException) -> bool:
     """Return True for an expected error: an `OperatorError`, or a file or resource error.
 
-    Even `Path.exists` raises, for a name that is too long or in another user's directory. The
+    Even a check whether a file exists can raise, for example in another user's directory. The
     error for a missing temporary or current directory names no file.
     """
     if isinstance(error, OSError):

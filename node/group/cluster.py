@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 from consensus.encoding import Record, encode
-from node.errors import OperatorError
+from node.errors import DiskError, OperatorError
 from node.group.presence import (
     DECISIONS_MAX,
     AddressRule,
@@ -70,6 +70,8 @@ class Cluster:
         self._url, self._path = url, path
         try:
             stored = read_record(path, _TAG, _FILE_BYTES_MAX, _Stored) if exists(path) else None
+        except DiskError:
+            raise
         except OperatorError:
             raise OperatorError(
                 f"the list of this cluster's decisions is damaged: delete {path}, and the other "

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id
 from consensus.encoding import Bytes32, Record, encode
-from node.errors import OperatorError
+from node.errors import DiskError, OperatorError
 from node.game.options import Bit
 from node.game.params import PLAYERS_MAX, BarredId
 from node.replica.genesis import SECRET_BYTES, MemberKeys, Text as Name
@@ -195,6 +195,8 @@ def load_roster(path: Path) -> Roster:
         return Roster()
     try:
         return read_record(path, _TAG, _FILE_BYTES_MAX, Roster)
+    except DiskError:
+        raise
     except OperatorError:
         raise OperatorError(
             f"the list of this group's people is damaged: delete {path}, then approve or remove "

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import encode
 from node import system
-from node.errors import OperatorError, trying_to
+from node.errors import DiskError, OperatorError, trying_to
 from node.group.next_table.signatures import Signatures, VoidSignature
 from node.group.stored_tables import may_have_run
 from node.storage.config import CHAIN_ID_HEX, DataDir
@@ -80,11 +80,14 @@ def load_void_signatures(data_dir: DataDir, game: bytes) -> tuple[VoidSignature,
     """Return those of the game whose first table has the id `game`.
 
     A damaged file counts as empty, because `Signatures.has_given_up` does not depend on it.
+    Raises `DiskError` if the disk fails to read the file.
     """
     path = data_dir.table_dir(game).void_signatures
     try:
         if is_present(path):
             return read_record(path, _TAG, FILE_BYTES_MAX, tuple[VoidSignature, ...])
+    except DiskError:
+        raise
     except OperatorError as error:
         log.warning("void signatures skipped reason=%s", error)
     return ()

@@ -17,7 +17,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import INT_MAX, encode
 from node import system
-from node.errors import ErrorCode, OperatorError, trying_to
+from node.errors import DiskError, ErrorCode, OperatorError, trying_to
 from node.replica.genesis import Descriptor
 from node.replica.names import name_key, normalize_name, validate_name
 from node.results.branches import WHOLE_GAME_VERSION, Game, Tally
@@ -85,7 +85,7 @@ class ResultStore:
         `identity` is this node's identity key, which is recorded as the sender of its own results.
         A store that `is_limited` holds no results until `limit_to` names a game.
 
-        Raises `OperatorError` if a disk error keeps it from listing the directory.
+        Raises `OperatorError` if a disk error hides the directory or the labels.
         """
         self._directory, self._own_identity = directory, identity
         self._only_game = (b"", b"") if is_limited else None  # With its group's id first.
@@ -101,6 +101,8 @@ class ResultStore:
         if exists(path := directory / LABELS_FILE):
             try:
                 self.labels = read_record(path, _LABELS_TAG, LABELS_BYTES_MAX, Labels)
+            except DiskError:
+                raise
             except OperatorError:
                 self.damaged.append(f"{path} is damaged: {_REMEDY}")
 

@@ -18,7 +18,7 @@ from filelock import lock_descriptor, unlock_descriptor
 
 from consensus.encoding import DIGEST_BYTES, DecodeError, convert_as, decode_as, digest
 from node import system
-from node.errors import DirectoryInUseError, FolderError, OperatorError, trying_to
+from node.errors import DirectoryInUseError, DiskError, FolderError, OperatorError, trying_to
 
 _NO_SUCH_PATH = errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EINVAL
 """The errors that show that a path names nothing. Windows reports an invalid name as EINVAL."""
@@ -175,19 +175,30 @@ def exists(path: Path, *, follow_symlinks: bool = True) -> bool:
     return True
 
 
+@contextmanager
+def _reading(path: Path) -> Iterator[None]:
+    """Like `trying_to`, but raise `DiskError` unless the file is missing or closed to this user."""
+    try:
+        yield
+    except OSError as error:
+        is_out_of_reach = error.errno in _NO_SUCH_PATH or isinstance(error, PermissionError)
+        kind = OperatorError if is_out_of_reach else DiskError
+        raise kind(f"cannot read {path}: {error.strerror}") from None
+
+
 def is_present(path: Path) -> bool:
     """Like `exists`, but return False if this user may not look there.
 
     Raises `OperatorError` after any other error.
     """
-    with trying_to(f"read {path}"), suppress(PermissionError):
+    with _reading(path), suppress(PermissionError):
         return exists(path)
     return False
 
 
 def is_taken(path: Path) -> bool:
     """Like `is_present`, but also return True for a dangling symbolic link."""
-    with trying_to(f"read {path}"), suppress(PermissionError):
+    with _reading(path), suppress(PermissionError):
         return exists(path, follow_symlinks=False)
     return False
 
@@ -197,7 +208,7 @@ def list_directory(path: Path) -> list[Path]:
 
     Raises `OperatorError` after any other error. `Path.glob` would find nothing instead.
     """
-    with trying_to(f"read {path}"), suppress(PermissionError, NotADirectoryError):
+    with _reading(path), suppress(PermissionError, NotADirectoryError):
         return sorted(path.iterdir()) if exists(path) else []
     return []
 
@@ -236,7 +247,7 @@ def read_if_present(path: Path, bytes_max: int) -> bytes | None:
 
     Raises `OperatorError` if the file cannot be read.
     """
-    with trying_to(f"read {path}"), suppress(FileNotFoundError), open_regular(path) as stream:
+    with _reading(path), suppress(FileNotFoundError), open_regular(path) as stream:
         return stream.read(bytes_max)
     return None
 
@@ -247,9 +258,10 @@ def read_checksummed(path: Path, tag: str, bytes_max: int, *, remedy: str = "") 
     `remedy` tells the player what to do if the file is damaged.
 
     Raises:
+        DiskError: The system has failed to read the file.
         OperatorError: The file is missing, unreadable, longer than `bytes_max`, or corrupted.
     """
-    with trying_to(f"read {path}"), open_regular(path) as stream:
+    with _reading(path), open_regular(path) as stream:
         content = stream.read(bytes_max + DIGEST_BYTES + 1)
     if len(content) > bytes_max + DIGEST_BYTES:
         raise OperatorError(

@@ -14,7 +14,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from consensus.encoding import Bytes32, Record, encode
-from node.errors import OperatorError
+from node.errors import DiskError, OperatorError
 from node.game.params import PLAYERS_MAX
 from node.group.presence import SHARED_ADDRESSES_MAX, SharedAddress
 from node.replica.membership import Member, Membership
@@ -177,6 +177,8 @@ def load_addresses(path: Path, limit: int) -> Addresses:
         return Addresses(limit)
     try:
         return Addresses(limit, read_record(path, _TAG, _FILE_BYTES_MAX, StoredAddresses))
+    except DiskError:
+        raise
     except OperatorError:
         raise OperatorError(
             f"the list of this group's addresses is damaged: delete {path}, then allow or remove "

@@ -1,6 +1,7 @@
 """A disk that fails whenever somebody looks at one path."""
 
 import errno
+import io
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
@@ -27,4 +28,18 @@ def hidden_by_disk_error(hidden: Path) -> Iterator[None]:
     with pytest.MonkeyPatch.context() as patch:
         for name in "stat", "lstat", "access", "scandir":
             patch.setattr(os, name, partial(failing, getattr(os, name)))
+        yield
+
+
+@contextmanager
+def unreadable_by_disk_error(unreadable: Path) -> Iterator[None]:
+    """Let the file `unreadable` be found, but make opening it fail with EIO, in a `with` block."""
+
+    def failing(call: Callable[..., object], path: Path, *rest: object, **options: int) -> object:
+        if str(path) == str(unreadable):
+            raise OSError(errno.EIO, os.strerror(errno.EIO), str(path))
+        return call(path, *rest, **options)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(io, "open", partial(failing, io.open))
         yield

@@ -1,4 +1,4 @@
-"""A file that a disk error hides is never taken for a missing one."""
+"""A file that a disk error hides is never taken for a missing or damaged one."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -7,7 +7,11 @@ import pytest
 
 from node import system
 from node.errors import FolderError, OperatorError
-from node.results.result_store import ResultStore
+from node.group.admission.addresses import load_addresses
+from node.group.cluster import Cluster
+from node.group.roster import load_roster
+from node.group.signature_store import load_void_signatures
+from node.results.result_store import LABELS_FILE, ResultStore
 from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.folder import REDIRECT_FILE, SPARE_FILE, choose_spare, find_folder, find_spare
@@ -15,9 +19,13 @@ from node.storage.keystore import create_keys
 from node.storage.player import is_new_player, replace_player
 from node.storage.stored_lobby import delete_lobby
 from node.storage.version_mark import require_not_newer
-from tests.node.storage.disk_errors import DISK_ERROR, hidden_by_disk_error
+from tests.node.storage.disk_errors import (
+    DISK_ERROR,
+    hidden_by_disk_error,
+    unreadable_by_disk_error,
+)
 
-CHAIN_ID = bytes(32)
+CHAIN_ID, GROUP = bytes(32), bytes(16)
 
 
 @pytest.fixture
@@ -79,3 +87,41 @@ def test_hidden_key_is_not_replaced(tmp_path: Path, operation: Callable[[DataDir
     with hidden_by_disk_error(data_dir.identity), pytest.raises(OperatorError, match=DISK_ERROR):
         operation(data_dir)
     assert data_dir.identity.read_bytes() == key
+
+
+READERS: dict[str, tuple[Callable[[DataDir], Path], Callable[[DataDir], object]]] = {
+    "labels": (
+        lambda data: data.results / LABELS_FILE,
+        lambda data: ResultStore(data.results, b""),
+    ),
+    "roster": (lambda data: data.roster(GROUP), lambda data: load_roster(data.roster(GROUP))),
+    "addresses": (
+        lambda data: data.addresses(GROUP),
+        lambda data: load_addresses(data.addresses(GROUP), 1),
+    ),
+    "cluster": (
+        lambda data: data.cluster(GROUP),
+        lambda data: Cluster(b"", GROUP, "", data.cluster(GROUP)),
+    ),
+    "void signatures": (
+        lambda data: data.table_dir(CHAIN_ID).void_signatures,
+        lambda data: load_void_signatures(data, CHAIN_ID),
+    ),
+}
+"""For each case, a file that is overwritten or deleted if it is damaged, and how it is read."""
+
+
+@pytest.mark.parametrize("case", READERS)
+def test_file_that_the_disk_fails_to_read_does_not_count_as_damaged(
+    data_dir: DataDir, case: str
+) -> None:
+    find, read = READERS[case]
+    write_file(path := find(data_dir), b"", replace=False)
+    with unreadable_by_disk_error(path), pytest.raises(OperatorError, match=DISK_ERROR):
+        read(data_dir)
+
+
+def test_hidden_void_signatures_are_not_forgotten(data_dir: DataDir) -> None:
+    path = data_dir.table_dir(CHAIN_ID).void_signatures
+    with hidden_by_disk_error(path), pytest.raises(OperatorError, match=DISK_ERROR):
+        load_void_signatures(data_dir, CHAIN_ID)
