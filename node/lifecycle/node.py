@@ -15,7 +15,7 @@ import gc
 import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 from functools import partial
 from typing import TypeAlias
 
@@ -220,10 +220,11 @@ class Node:
                     yield nursery
                     nursery.cancel_scope.cancel()
             finally:
-                if not self.data_dir.table_ids():  # Leave the directory as it was.
-                    if not exists(self.data_dir.results):
-                        system.remove(self.data_dir.version_mark)
-                    system.remove_locked(lock, self.data_dir.root / LOCK_FILE)
+                with suppress(OperatorError, OSError):  # That would hide why the node stopped.
+                    if not self.data_dir.table_ids():  # Leave the directory as it was.
+                        if not exists(self.data_dir.results):
+                            system.remove(self.data_dir.version_mark)
+                        system.remove_locked(lock, self.data_dir.root / LOCK_FILE)
 
     # Transitions.
 

@@ -32,10 +32,12 @@ from node.recording.ring_buffer import newest_entry
 from node.replica.membership import EndGame, SetLocked
 from node.runtime.events import BlockFinalized, StageChanged
 from node.storage.config import Config, DataDir
+from node.storage.files import write_file
 from node.storage.table_file import Table
 from tests.harness.ports import free_ports, occupy
 from tests.node.group.stored_groups import GROUP, KEYS, earlier_results, group_table
 from tests.node.nodes import solo_node
+from tests.node.storage.disk_errors import hidden_by_disk_error
 from tests.node.tables import HOST, LOOPBACK_CONFIG, make_table
 from transport.base import Address
 
@@ -268,3 +270,12 @@ async def test_error_that_keeps_a_table_from_opening_is_logged_and_quoted(
         assert after.table.reports[0].runs[0] == before.table.reports[0].runs[0]
     assert all(run.recorded.saved_reports() for run in Recording(root).runs())
     assert (newest_entry(root) == last_entry) == is_damaged
+
+
+async def test_disk_error_in_the_cleanup_does_not_hide_why_the_node_stopped(tmp_path: Path) -> None:
+    data_dir = DataDir(tmp_path / "Anna")
+    write_file(data_dir.version_mark, b"rules 9999, release 99.0.0\n", replace=False)
+    with hidden_by_disk_error(data_dir.tables_root), pytest.raises(OperatorError, match="newer"):
+        async with node_at_home(tmp_path, "Anna"):
+            pass
+    assert data_dir.version_mark.exists()
