@@ -93,8 +93,10 @@ def _occurrences(text: str, now_ms: int, near_ms: int) -> list[int]:
         days = [local_time(near_ms).date() + timedelta(days=count) for count in range(-7, 3)]
     # ISO 8601 requires two digits in each field.
     clock = time.fromisoformat(re.sub(r"(?<![\d.,])\d\b", r"0\g<0>", match["time"] or "0:0"))
+    # `fromisoformat` reads 24:00 as 0:00, but it means the end of the day.
+    carry = timedelta(days=1 if (match["time"] or "").startswith("24:") else 0)
     return [
-        round(datetime.combine(day, clock.replace(fold=fold), zone).timestamp() * 1_000)
+        round(datetime.combine(day + carry, clock.replace(fold=fold), zone).timestamp() * 1_000)
         for day in days
         if _WEEKDAYS[day.weekday()].startswith((match["weekday"] or "").lower())
         for fold in (0, 1)
