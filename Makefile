@@ -294,13 +294,16 @@ $(VENV)/.python: .python-version $(if $(realpath $(BIN)/python),,FORCE)
 .PHONY: FORCE new-venv uv-venv
 # It deletes only in a virtual environment, and keeps what else is stored there.
 EMPTY_VENV := [ ! -f "$(VENV)/pyvenv.cfg" ] || rm -rf "$(BIN)" "$(VENV)/lib"
+# If that environment is activated, `PYTHON` is one of the links that are about to be deleted.
+PRINT_REAL_PATH := -c 'import os, sys; print(os.path.realpath(sys.executable))'
 
 new-venv:
 	@command -v $(PYTHON) >/dev/null || \
 	  { echo "BitCraps needs Python $(PYTHON_VERSION) or newer, but $(PYTHON) is missing. Install it, or run make with PYTHON=PATH."; exit 2; }
 	@$(PYTHON) -c 'import venv, ensurepip' 2>/dev/null || \
 	  { echo "Python's venv module is missing. On Debian or Ubuntu: apt install python3-venv"; exit 2; }
-	@if $(PYTHON) $(IS_NEW_ENOUGH); then $(EMPTY_VENV); $(PYTHON) -m venv $(VENV); fi
+	@if $(PYTHON) $(IS_NEW_ENOUGH); then \
+	  python=$$($(PYTHON) $(PRINT_REAL_PATH)); $(EMPTY_VENV); "$$python" -m venv $(VENV); fi
 	@$(IS_USABLE) || $(MAKE) --no-print-directory uv-venv
 
 # `PYTHON` is too old, so it only installs uv. That finds the right version, or downloads it into .venv.
