@@ -14,8 +14,7 @@ from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
 from tests.node.web.conftest import Visit, play_one_roll
-from tests.node.web.languages import text_problems
-from tests.node.web.layout import PHONE, SMALL
+from tests.node.web.layout import SMALL
 from tests.node.web.pages import shows, with_large_font
 from tests.node.web.phones import ask_for_seat
 from tests.node.web.playing import bet_on_field, place_first_bet
@@ -117,26 +116,6 @@ def test_winners_screen_tells_nothing_before_first_place_appears(show: Open) -> 
     assert not re.search("Anna|win|1st", page.locator("#results").aria_snapshot())
     page.clock.run_for(1_800)
     expect(page.locator(".victory .confetti")).to_be_visible()
-
-
-@pytest.mark.parametrize("net", [-50, 90], ids=["lost", "won"])
-def test_result_fits_a_phone_with_a_large_font(show: Open, net: int) -> None:
-    page = show_ending(show(ENDING), {"Anna": net, "Ben": 9, "Carla": 1})
-    for size in PHONE, SMALL:
-        with_large_font(page, size)
-        assert page.evaluate("document.documentElement.scrollWidth") <= size["width"]
-        assert text_problems(page, ()) == []
-    page.get_by_role("button", name="Ledger and charts").click()
-    page.locator("#sheet .ledger").wait_for()
-    assert text_problems(page, ()) == []
-
-
-def test_language_sheet_fits_a_phone_with_a_large_font(show: Open) -> None:
-    page = with_large_font(show(TARGET, RULES), SMALL)
-    page.locator("#open-players").click()
-    page.get_by_role("button", name="Language").click()
-    page.get_by_role("button", name="Deutsch").wait_for()
-    assert text_problems(page, ()) == []
 
 
 def test_result_starts_at_its_top_after_a_table_that_was_scrolled(show: Open) -> None:

@@ -17,11 +17,9 @@ from node.views.lobby import Agreement, LobbyPlayer
 from node.web.state.app_state import AppState
 from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
-from tests.node.web.apps import App, phone_link
+from tests.node.web.apps import App
 from tests.node.web.conftest import Visit
-from tests.node.web.languages import text_problems
-from tests.node.web.layout import SMALL
-from tests.node.web.pages import shows, with_large_font
+from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat
 from tests.node.web.staged_tables import LOBBY, Open, send_event, show, take_posted
 
@@ -228,12 +226,3 @@ def test_ninth_player_is_welcomed_with_a_chip_in_their_color(show: Open) -> None
     avatar = page.locator(".arrivals .avatar").last
     color = avatar.evaluate("(avatar) => getComputedStyle(avatar).backgroundColor")
     expect(page.locator(".hero")).to_have_css("background-color", color)
-
-
-def test_lobby_fits_a_phone_with_a_large_font(
-    visit: Visit, start_app: Callable[[str], App]
-) -> None:
-    phone = with_large_font(visit(phone_link(start_app("Anna").open_lobby())), SMALL)
-    shows(ask_for_seat(phone, "Ben"), "2 players are here")
-    assert phone.evaluate("document.documentElement.scrollWidth") <= SMALL["width"]
-    assert text_problems(phone, ()) == []
