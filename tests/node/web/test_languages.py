@@ -14,9 +14,17 @@ from node.web.state.app_state import AppState
 from tests.node.web.accessibility import accessibility_problems
 from tests.node.web.catalogs import ENGLISH, PLACEHOLDER, TRANSLATIONS
 from tests.node.web.languages import PSEUDO_CATALOG, prefer, text_problems, use_catalog
-from tests.node.web.layout import CLIPPED_JS
+from tests.node.web.layout import CLIPPED_JS, SMALL
 from tests.node.web.staged_matches import ENDING, FINALE, OPENING, RULES, TARGET, match, show_ending
-from tests.node.web.staged_tables import LOBBY, Open, send, send_event, show, wait_for_roll_checks
+from tests.node.web.staged_tables import (
+    FULL_TABLE,
+    LOBBY,
+    Open,
+    send,
+    send_event,
+    show,
+    wait_for_roll_checks,
+)
 
 __all__ = ["show"]
 
@@ -120,6 +128,19 @@ def test_sic_bo_says_what_its_bets_mean(show: Open, context: BrowserContext) -> 
         expect(page.locator(f"#bet-{bet}")).to_contain_text(message("de", f"table.sicboBets.{bet}"))
     expect(page.locator("#felt h2 [lang=en]")).to_have_count(0)
     assert text_problems(page, NAMES) == []
+
+
+@pytest.mark.parametrize("tag", CATALOGS)
+def test_small_phone_says_in_full_who_is_not_connected(
+    show: Open, context: BrowserContext, tag: str
+) -> None:
+    prefer(context, tag)
+    page = show(replace(FULL_TABLE, offline=("Ben",)))
+    page.set_viewport_size(SMALL)
+    page.locator("#open-players").click()
+    status = message(tag, "panels.players.offline")
+    expect(page.locator(".roster")).to_contain_text(status)
+    assert f"clipped: {status}" not in text_problems(page, NAMES)
 
 
 def test_switch_needs_no_reload_and_is_remembered(show: Open, context: BrowserContext) -> None:
