@@ -59,6 +59,7 @@ class DecisionWatch:
         self._since: dict[str, float] = {}
         self._accepted_games: set[bytes] = set()  # By an offer that named who made the dice.
         self._confirmed_tables: set[str] = set()
+        self._epoch_at_click = 0
 
     def _lasts(self, condition: str, *, holds: bool) -> bool:
         """Return True if a condition has held at every look for `SETTLE_SECONDS`."""
@@ -72,6 +73,8 @@ class DecisionWatch:
     def pressing(self, press: Press) -> Iterator[None]:
         """Record a click, whose request is the `with` body."""
         decisions = self.decisions
+        if (runtime := self._computer.runtime) is not None:
+            self._epoch_at_click = runtime.replica.final.membership.epoch
         if (click := press.founds) is not None:
             named = (*click.computers, *click.latecomers, *click.phones)
             shown = [name for name in named if name not in click.without]
@@ -239,7 +242,9 @@ class DecisionWatch:
                 asked = (each for each in view.join_requests if each.id == click.id)
                 has_effect = all(click.decision == "approve" and each.approved for each in asked)
             case RemovePlayer(name=name), RemoveReply(continues=False) if view.own.votes:
-                has_effect = view.ended or name not in not_voted_out(view)
+                # A new epoch lacks the vote (PROTOCOL 13.2) until `OwnApprovals` has repeated it.
+                may_be_discarded = view.ended or view.epoch != self._epoch_at_click
+                has_effect = may_be_discarded or name not in not_voted_out(view)
             case _, [OperationResult(refused="", height=view.height)]:
                 has_effect = self._shows_operation(press.button, view)
             case _:
