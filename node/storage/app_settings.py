@@ -8,7 +8,7 @@ from typing import Annotated
 import msgspec
 
 from consensus.encoding import Record, encode
-from node.errors import OperatorError
+from node.errors import DiskError, OperatorError
 from node.storage.config import DataDir
 from node.storage.files import read_record, write_atomic
 
@@ -57,13 +57,23 @@ def load_app_settings(data_dir: DataDir) -> AppSettings:
     Losing the settings does little harm: the player only has to open the app's new URL.
     """
     try:
+        return _read_or_default(data_dir)
+    except DiskError:
+        return AppSettings()
+
+
+def _read_or_default(data_dir: DataDir) -> AppSettings:
+    """Like `load_app_settings`, but raise `DiskError`, so that no intact file is overwritten."""
+    try:
         return read_record(data_dir.app_settings, _TAG, SETTINGS_BYTES_MAX, AppSettings)
+    except DiskError:
+        raise
     except OperatorError:
         return AppSettings()
 
 
 def update_app_settings(data_dir: DataDir, **changes: object) -> None:
     """Change fields of the stored `AppSettings`, atomically. Raises `OperatorError`."""
-    stored = load_app_settings(data_dir)
+    stored = _read_or_default(data_dir)
     if (settings := msgspec.structs.replace(stored, **changes)) != stored:
         write_atomic(data_dir.app_settings, _TAG, encode(settings), replace=True)

@@ -12,6 +12,7 @@ from node.group.cluster import Cluster
 from node.group.roster import load_roster
 from node.group.signature_store import load_void_signatures
 from node.results.result_store import LABELS_FILE, ResultStore
+from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.folder import REDIRECT_FILE, SPARE_FILE, choose_spare, find_folder, find_spare
@@ -102,6 +103,10 @@ READERS: dict[str, tuple[Callable[[DataDir], Path], Callable[[DataDir], object]]
     "cluster": (
         lambda data: data.cluster(GROUP),
         lambda data: Cluster(b"", GROUP, "", data.cluster(GROUP)),
+    ),
+    "settings": (
+        lambda data: data.app_settings,
+        lambda data: update_app_settings(data, nickname="Anna"),
     ),
     "void signatures": (
         lambda data: data.table_dir(CHAIN_ID).void_signatures,
