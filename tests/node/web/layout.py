@@ -18,18 +18,31 @@ CLIPPED_JS = """() => {
     if (overflows(part)) problems.push(`${part.id || part.textContent} overflows`);
   for (const text of document.querySelectorAll("#bar, #headline, #primary strong"))
     if (text.scrollWidth > text.clientWidth) problems.push(`${text.textContent} is cut off`);
-  for (const parent of document.querySelectorAll("#table, #rail, .stack, #felt .bet")) {
-    const parts = parent.matches(".bet") ? ".name, .pay, .field-numbers, .chips > *" : ":scope > *";
+  // A drop-down does not report its overflow, so measure the text of one that cannot wrap.
+  const pen = document.createElement("canvas").getContext("2d");
+  for (const select of document.querySelectorAll("#new-table select")) {
+    const { font, paddingLeft, paddingRight, whiteSpace } = getComputedStyle(select);
+    if (!select.checkVisibility() || whiteSpace === "normal") continue;
+    pen.font = font;
+    const room = select.clientWidth - parseFloat(paddingLeft) - parseFloat(paddingRight);
+    for (const { text } of select.options)
+      if (pen.measureText(text).width > room) problems.push(`${text} is cut off`);
+  }
+  const parents = "#table, #rail, .stack, #felt .bet, .chart:has(.series)";
+  for (const parent of document.querySelectorAll(parents)) {
+    let [parts, slack] = [":scope > *", 1];
+    if (parent.matches(".bet")) parts = ".name, .pay, .field-numbers, .chips > *";
+    if (parent.matches(".chart")) [parts, slack] = ["text", 4]; // A font is taller than a letter.
     const boxes = [...parent.querySelectorAll(parts)].map((part) => part.getBoundingClientRect());
     const overlap = (a, b) =>
       Math.min(a.right, b.right) - Math.max(a.left, b.left) > 1 &&
-      Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > 1;
+      Math.min(a.bottom, b.bottom) - Math.max(a.top, b.top) > slack;
     if (boxes.some((a, index) => boxes.slice(0, index).some((b) => overlap(a, b))))
-      problems.push(`parts of ${parent.id || parent.className} overlap`);
+      problems.push(`parts of ${parent.id || parent.classList} overlap`);
   }
   return problems;
 }"""
-"""Returns the parts of the table that overlap, or that do not fit in their box."""
+"""Returns the parts of a screen that overlap, or that do not fit in their box."""
 SMALL = ViewportSize(width=320, height=640)
 PHONE = ViewportSize(width=390, height=844)
 WIDE = ViewportSize(width=1280, height=800)

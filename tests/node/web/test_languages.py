@@ -143,6 +143,29 @@ def test_small_phone_says_in_full_who_is_not_connected(
     assert f"clipped: {status}" not in text_problems(page, NAMES)
 
 
+@pytest.mark.parametrize("tag", CATALOGS)
+def test_bets_and_players_fit_a_narrow_casino_table(
+    show: Open, context: BrowserContext, tag: str
+) -> None:
+    prefer(context, tag)
+    page = show(FULL_TABLE)
+    for size in SMALL, ViewportSize(width=360, height=800), ViewportSize(width=390, height=844):
+        page.set_viewport_size(size)
+        assert page.evaluate(CLIPPED_JS) == [], size
+
+
+@pytest.mark.parametrize("tag", CATALOGS)
+def test_small_phone_names_the_hand_in_full_while_the_table_waits(
+    show: Open, context: BrowserContext, tag: str
+) -> None:
+    prefer(context, tag)
+    waiting = replace(TARGET, offline=("Ben",), quorum_shortfall=1, validator_slots=(0, 1, 2))
+    page = show(replace(waiting, shooter=1), RULES)
+    page.set_viewport_size(SMALL)
+    expect(page.locator("#trust.paused")).to_be_visible()
+    assert text_problems(page, NAMES) == []
+
+
 def test_switch_needs_no_reload_and_is_remembered(show: Open, context: BrowserContext) -> None:
     prefer(context, "es")
     page = show(HOME)
