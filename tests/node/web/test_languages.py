@@ -148,10 +148,11 @@ def test_bets_and_players_fit_a_narrow_casino_table(
     show: Open, context: BrowserContext, tag: str
 ) -> None:
     prefer(context, tag)
-    page = show(FULL_TABLE)
-    for size in SMALL, ViewportSize(width=360, height=800), ViewportSize(width=390, height=844):
-        page.set_viewport_size(size)
-        assert page.evaluate(CLIPPED_JS) == [], size
+    page = show(replace(FULL_TABLE, roll_allowed_ms=599_000, due_ms=600_000))
+    expect(page.locator("#primary .ring")).to_be_visible()
+    for width, height in (320, 640), (360, 740), (360, 760), (360, 800), (375, 667), (390, 844):
+        page.set_viewport_size(ViewportSize(width=width, height=height))
+        assert page.evaluate(CLIPPED_JS) == [], (width, height)
 
 
 @pytest.mark.parametrize("tag", CATALOGS)

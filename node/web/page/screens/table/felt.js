@@ -34,7 +34,7 @@ const screenOf = (query) => matchMedia(query.replace(/(\d+)px/g, (_, px) => `${p
 export const wideScreen = screenOf("(min-width: 1160px)");
 /** A player's window that has room for the race of a match. As in cards.css. */
 export const roomyScreen = screenOf("(min-width: 700px) and (min-height: 550px)");
-export const smallScreen = screenOf("(max-width: 359px), (max-height: 739px)");
+export const smallScreen = screenOf("(max-width: 359px), (max-height: 759px)");
 
 /**
  * How many chips fit on a betting area: [small phone, phone, computer, big screen].
