@@ -293,6 +293,7 @@ AREAS = {
         },
         (
             "tests/transport/test_base.py",
+            "tests/transport/udp/test_stun.py",
             "tests/node/replica/test_genesis.py",
             "tests/node/network/test_address_book.py",
             "tests/transport/test_framing.py",
@@ -349,6 +350,8 @@ AREAS = {
             "tests/node/web/test_live.py",
             "tests/node/web/test_public_address.py",
             "tests/node/runtime/test_guest_actions.py",
+            "tests/node/group/test_phone_start.py",
+            "tests/node/web/test_dice_first.py",
             "tests/node/analysis/test_evidence.py",
         ),
     ),

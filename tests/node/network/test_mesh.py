@@ -18,7 +18,7 @@ from node.network.address_book import AddressBook, genesis_entries
 from node.network.channel import FRAME_COST_BYTES, INLINE_BYTES_MAX
 from node.network.forwarding import QUEUE_BYTES_MAX
 from node.network.mesh import OUTBOX_BYTES_MAX, Contact, LinkSetup, Mesh
-from node.network.peer import INBOX_FRAMES_MAX, NEW_LINKS_BURST, PeerState
+from node.network.peer import INBOX_BYTES_MAX, INBOX_FRAMES_MAX, NEW_LINKS_BURST, PeerState
 from node.replica.effects import PeerId
 from node.storage.keystore import Keys, credentials_of
 from tests.node.group.lobbies import run_in_virtual_time
@@ -247,6 +247,16 @@ async def test_links_beyond_the_burst_are_refused_until_a_second_has_passed(
     assert peer.refuse_new_link() == ""
 
 
+async def test_links_are_refused_during_a_ban_and_do_not_use_up_the_burst(
+    mock_clock: MockClock,
+) -> None:
+    peer = PeerState(PeerId(1), bytes(32), "ben", discharged=False, guest=False)
+    peer.banned_until = trio.current_time() + 1
+    assert all("banned" in peer.refuse_new_link() for _ in range(NEW_LINKS_BURST))
+    mock_clock.jump(1)
+    assert [peer.refuse_new_link() for _ in range(NEW_LINKS_BURST)] == [""] * NEW_LINKS_BURST
+
+
 async def test_trial_of_a_path_is_refused_if_the_answer_is_late(mock_clock: MockClock) -> None:
     peer = PeerState(PeerId(1), bytes(32), "ben", discharged=False, guest=False)
     trial = peer.permit_within(1)
@@ -366,15 +376,18 @@ async def test_flooding_peer_is_limited_by_its_inbox_and_does_not_starve_other_p
         assert (third, fourth) == (first, second)
 
 
-@pytest.mark.parametrize(("count", "is_discarded"), [(INBOX_FRAMES_MAX, True), (10, False)])
+@pytest.mark.parametrize(
+    ("count", "size", "is_discarded"),
+    [(INBOX_FRAMES_MAX, 7, True), (10, 7, False), (2, INBOX_BYTES_MAX // 4, True)],
+)
 async def test_lasting_backlog_of_a_throttled_peer_is_discarded_if_it_is_large(
-    mock_clock: MockClock, count: int, *, is_discarded: bool
+    mock_clock: MockClock, count: int, size: int, *, is_discarded: bool
 ) -> None:
     async with running_meshes(2, start=[0]) as (peers, _nursery):
         peer = peers[0]
         peer.is_reading = False
         link = await connect(peers[1].keys, peer)
-        await link.send([b"request"] * count)
+        await link.send([b"r" * size] * count)
         inbox = peer.mesh._peers[1].inbox
         await peer.until(lambda: len(inbox) == count)
         for _ in range(mesh_module.BACKLOG_SECONDS_MAX):
@@ -410,10 +423,13 @@ async def test_inbox_holds_at_most_two_frames_of_the_maximum_size() -> None:
         peer = peers[0]
         peer.is_reading = False
         link = await connect(peers[1].keys, peer)
-        with trio.move_on_after(0.5):
+        peer_state, start = peer.mesh._peers[1], trio.current_time()
+        await link.send([bytes(MESSAGE_BYTES_MAX)])
+        await peer.until(lambda: bool(peer_state.inbox))
+        frame_seconds = trio.current_time() - start
+        with trio.move_on_after(0.5 + 4 * frame_seconds):  # Long enough to exceed the limit.
             while True:
                 await link.send([bytes(MESSAGE_BYTES_MAX)])
-        peer_state = peer.mesh._peers[1]
         assert peer_state.inbox_bytes == sum(map(len, peer_state.inbox)) <= 2 * MESSAGE_BYTES_MAX
 
 

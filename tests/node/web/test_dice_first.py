@@ -13,8 +13,10 @@ from node.game.operations import Operation, PlaceBet, Roll, Sit
 from node.game.params import GameParams
 from node.game.receipts import ReceiptCode
 from node.replica.effects import DiceRevealed
+from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
 from node.replica.mempool import sign_action
 from node.storage.keystore import Keys
+from node.web.guests.requests import ForwardAction
 from node.web.http.budget import Part
 from node.web.state.patches import Json, assemble
 from tests.node.web.guest_host import GuestHost, Socket, hosting_lobby
@@ -162,6 +164,21 @@ async def test_only_a_socket_that_proves_the_shooters_seat_is_urgent(tmp_path: P
             pass
         urgent = [each for each in host.server.live.admitted if each.channel.is_urgent()]
         assert [session.client.part for session in urgent] == [Part.SEATS]
+
+
+async def test_shooters_invalid_action_is_refused_and_is_no_call(tmp_path: Path) -> None:
+    async with crowd(tmp_path, 1) as (host, (shooter,)):
+        assert (await shooter.socket.call("action", envelope=b"junk"))["code"] == "invalid"
+        assert any(each.channel.is_urgent() for each in host.server.live.admitted)
+
+
+async def test_computers_action_that_is_too_large_for_a_guest_is_no_call(tmp_path: Path) -> None:
+    async with crowd(tmp_path, 0, owner_shoots=True) as (host, _):
+        signer, chain = host.node.keys.identity, host.table.runtime.table.chain_id
+        for bets, is_call in (0, True), (GUEST_ACTION_BYTES_MAX // 4, False):
+            envelope = sign_action(signer, chain, 0, 9, [*[FIELD_BET] * bets, Roll(0, 1)]).envelope
+            assert not isinstance(host.table.runtime.replica.verify_action(envelope), str)
+            assert ForwardAction(1, envelope).calls_roll(host.table) == is_call
 
 
 @pytest.mark.parametrize("is_large", [False, True])

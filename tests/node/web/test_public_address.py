@@ -348,6 +348,17 @@ async def test_pass_counts_only_at_a_table_that_still_has_its_address(
         host.server.visitor(request)
 
 
+async def test_code_admits_nobody_before_the_group_has_a_lobby_or_a_table(
+    host: GuestHost, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    request = from_outside(host, f"{API}/app", code_of(host))
+    assert host.server.visitor(request).address == CLIENT
+    with monkeypatch.context() as patch:
+        patch.setattr(host.table.group, "role", None)
+        with pytest.raises(OperatorError, match="link"):
+            host.server.visitor(request)
+
+
 @pytest.mark.slow
 async def test_no_code_outlasts_its_address_but_a_seat_does(host: GuestHost) -> None:
     await ask(host, GUS, "Gus")
