@@ -530,10 +530,7 @@ async def test_frame_for_a_disconnected_peer_is_counted_as_dropped_and_broadcast
 
 
 @pytest.mark.slow
-async def test_banned_peer_is_refused_until_the_ban_expires(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    monkeypatch.setattr(mesh_module, "BAN_SECONDS", 0.3)
+async def test_banned_peer_is_refused_until_the_ban_expires() -> None:
     async with running_meshes(2, start=[0]) as (peers, _nursery):
         peer = peers[0]
         link = await connect(peers[1].keys, peer)
@@ -542,12 +539,14 @@ async def test_banned_peer_is_refused_until_the_ban_expires(
         await link.send([b"bad"] * 10)
         await peer.until(lambda: peer.mesh.has_input)
         peer.mesh.ban_temporarily(PeerId(1), "ten bad frames")
+        ban_ends = trio.current_time() + mesh_module.BAN_SECONDS
         assert peer.mesh.take(100) == []
         assert await wait_for_close(link) in DISCONNECT_FAULTS
         second_link = await connect(peers[1].keys, peer)
         assert await wait_for_close(second_link) in DISCONNECT_FAULTS
+        assert trio.current_time() < ban_ends  # An idle link would be closed too, but later.
         peer.is_reading = True
-        await trio.sleep(0.35)
+        await trio.sleep_until(ban_ends)
         await connect(peers[1].keys, peer)
         await peer.until_up(1)
         assert peer.mesh.statistics()[1].counters.bans == 1
