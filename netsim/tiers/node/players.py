@@ -99,15 +99,21 @@ class Player:
         return screen
 
     async def standings(self) -> StandingsReport:
-        """Confirm the results that do not count yet, and return the standings.
+        """Decide on the results as the people who played would advise, and return the standings.
+
+        They stand by every result, except that of a branch which they have given up.
 
         Raises `OperatorError` if a request is refused.
         """
         report = await self._watch.read_standings()
         undisputed = (each for each in report.results if each.no_winner != "disputed")
-        for result in (each for each in undisputed if each.state in {"waiting", "rejected"}):
-            await self._press(buttons.decide_result(result, counts=True))
-            return await self.standings()
+        tables = self._party.tables
+        decidable = {"waiting", "rejected", "confirmed"}
+        for result in (each for each in undisputed if each.state in decidable):
+            counts = not tables.was_given_up(tables.by_chain[bytes.fromhex(result.chain)])
+            if result.state != ("confirmed" if counts else "rejected"):
+                await self._press(buttons.decide_result(result, counts=counts))
+                return await self.standings()
         return report
 
     async def reject_a_result(self) -> None:

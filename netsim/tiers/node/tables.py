@@ -233,6 +233,18 @@ class ObservedTables:
         moved = [visitor for later in [*self][table.number :] for visitor in later.visitors]
         return all(visitor == host or visitor in moved for visitor in table.visitors)
 
+    def was_given_up(self, table: ObservedTable) -> bool:
+        """Return True if all computers of an open table have left it for the end of another branch.
+
+        No block can record their arrival at a table that has ended, so only they know of it.
+        """
+        destinations = [self.last_opened[host, table.game] for host in table.visitors]
+        return not table.has_ended and all(
+            other.has_ended
+            and all(o.chain_id != table.table.chain_id for o in other.table.descriptor.origins)
+            for other in destinations
+        )
+
     def honest_replicas(self, chain_id: bytes) -> dict[int, Replica]:
         """Return the replicas that are now at a table and are never faulty leaders, by host."""
         return {
