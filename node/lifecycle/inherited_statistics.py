@@ -89,7 +89,10 @@ def _statistics_at(
     final = replica.final
     # If the game has moved twice, the table in between may have thrown a pending roll.
     if origin.chain_id == checkpoint.chain_id and final.closed and final.height < origin.height:
-        _add_settled(counters, rolls, _settle_as_notarized(final, journal, checkpoint))
+        settled = _settle_as_notarized(final, journal, checkpoint)
+        _add_settled(counters, rolls, settled)
+        if settled.closed.keys() - checkpoint.state.closed.keys():
+            counters.history.add_gap()  # A block that this node lacks has settled these rolls.
     return counters, rolls
 
 

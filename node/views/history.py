@@ -109,9 +109,13 @@ class GameHistory(msgspec.Struct, kw_only=True):
         """
         if height > self.height:
             self.height = height
-            self.hands.clear()
-            if self.rolls not in self.gaps and len(self.gaps) < MARKS_MAX:
-                self.gaps.append(self.rolls)
+            self.add_gap()
+
+    def add_gap(self) -> None:
+        """Record that rolls may be missing after the last one that was added."""
+        self.hands.clear()
+        if self.rolls not in self.gaps and len(self.gaps) < MARKS_MAX:
+            self.gaps.append(self.rolls)
 
     def copy(self) -> GameHistory:
         """Return a copy that another thread can read while this history changes."""

@@ -70,6 +70,20 @@ def test_roll_in_a_block_that_is_not_final_is_kept(table: ResultTable, tmp_path:
 
 
 @pytest.mark.slow
+def test_pending_roll_that_a_missed_block_has_settled_leaves_a_gap(
+    table: ResultTable, tmp_path: Path
+) -> None:
+    table.stall()
+    records, rolls, height = records_of(table), list(table.rolls), table.replicas[0].final.height
+    hide_finality(table, lambda: not table.replicas[2].notarized.closed)
+    table.run_until(lambda: not table.replicas[2].final.closed)
+    checkpoint = checkpoint_of(table, 0)
+    assert checkpoint.state.height == height + 1
+    assert not checkpoint.state.closed
+    assert inherit(tmp_path, table, checkpoint, records) == (rolls, [len(rolls)])
+
+
+@pytest.mark.slow
 def test_roll_that_the_move_settles_is_kept(table: ResultTable, tmp_path: Path) -> None:
     table.stall()
     table.network.should_drop = lambda _sender, _to, data: data[0] == FrameType.VOTE
