@@ -3,9 +3,11 @@
 import socket
 import tracemalloc
 import zlib
+from collections import Counter
 from collections.abc import AsyncGenerator, Awaitable, Callable, Container
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, suppress
 from functools import partial
+from typing import override
 
 import pytest
 import trio
@@ -497,13 +499,28 @@ async def test_bad_message_closes_the_socket_and_takes_little_memory(
 
 
 async def test_each_ping_takes_a_turn() -> None:
-    """A task gets at most one turn in a pass of the scheduler."""
-    async with running_server() as connect, await connect() as stream:
-        await stream.send_all(LIVE + raw.frame(b"", raw.FINAL | raw.PING) * 200)
-        data = b""
-        while b"\x8a" not in data:
-            data += await stream.receive_some()
-        assert data.count(b"\x8a") < 100
+    """The server's steps are counted, because the network may deliver many pongs in one read."""
+    pings, steps, counted = 200, Counter[trio.lowlevel.Task](), list[int]()
+
+    class StepCounter(trio.abc.Instrument):
+        @override
+        def before_task_step(self, task: trio.lowlevel.Task) -> None:
+            steps[task] += 1
+
+    async def serve(_request: HttpRequest) -> Upgrade:
+        return Upgrade(receive_one)
+
+    async def receive_one(channel: Channel, _identify: Identify) -> None:
+        steps.clear()
+        await channel.receive()
+        counted.append(steps[trio.lowlevel.current_task()])
+
+    trio.lowlevel.add_instrument(StepCounter())
+    flood = raw.frame(b"", raw.FINAL | raw.PING) * pings
+    async with running_server(handler=serve) as connect:
+        data = await exchange(connect, LIVE + flood + raw.frame(b"last"))
+    assert data.count(b"\x8a\x00") == pings
+    assert counted[0] >= pings
 
 
 async def test_download_fits_beside_the_sockets_that_are_spared() -> None:
