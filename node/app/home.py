@@ -21,6 +21,7 @@ from node.clock import wall_clock_ms
 from node.control.api import Route
 from node.errors import (
     UNEXPECTED_ERROR,
+    DiskError,
     ErrorCode,
     OperatorError,
     describe_error,
@@ -84,8 +85,13 @@ class Home(OwnerPage):
         await self._show_home("")
         self._nursery.start_soon(self._run_away_tasks)
         self._nursery.start_soon(self._node.for_each_activity, self._serve_activity)
-        if not resumes:
-            return
+        if resumes:
+            try:
+                self._reopen_last()
+            except DiskError as error:
+                self._update(error=self._report(error))
+
+    def _reopen_last(self) -> None:
         lobby = load_lobby(self._data_dir)
         if lobby is not None and lobby.in_app and lobby.can_reopen(self._data_dir):
             self._reopen(lobby)

@@ -24,6 +24,7 @@ import trio
 
 from node import system
 from node.errors import (
+    DiskError,
     ErrorCode,
     NodeEndedError,
     NoTableError,
@@ -232,6 +233,9 @@ class Node:
         """Host a lobby with the settings in `plan`, and then play at the table that it founds.
 
         If the node was stopped in this lobby, it keeps its group, and thus its invite.
+
+        Raises:
+            OperatorError: The node is not at Home, or cannot use its data directory.
         """
         stored = load_lobby(self.data_dir)
         if stored and not (stored.can_reopen(self.data_dir) and plan.reopens(stored)):
@@ -257,8 +261,8 @@ class Node:
 
         `playing_with` is the id of a group that is known to have one.
         """
-        lobby = load_lobby(self.data_dir)
         try:
+            lobby = load_lobby(self.data_dir)
             delete_lobby(self.data_dir)
             if lobby is not None and lobby.is_first and lobby.group != playing_with:
                 played = {game.group for game in list_games(self.data_dir, self.results)}
@@ -268,6 +272,16 @@ class Node:
                     self._delete_notes(lobby.group)
         except OperatorError as error:
             log.warning("lobby not deleted reason=%s", error)
+
+    def _forget_lobby_of(self, group_id: bytes) -> None:
+        """Call `_forget_lobby` if the stored lobby is known to belong to the given group."""
+        try:
+            lobby = load_lobby(self.data_dir)
+        except DiskError as error:
+            log.warning("lobby not deleted reason=%s", error)
+            return
+        if lobby is not None and lobby.group == group_id:
+            self._forget_lobby()
 
     def join(self, config: Config, invite: Invite) -> None:
         """Follow an invite to the current game of its group, and play there."""
@@ -364,9 +378,8 @@ class Node:
                     if self.options.unattended is None:  # A server deletes only its own games.
                         self._delete_empty_games()  # With Home, `games` does this.
                     return
-                lobby = None if home.error else load_lobby(self.data_dir)  # A failure keeps it.
-                if lobby is not None and lobby.group == activity.group.id:
-                    self._forget_lobby()
+                if not home.error:  # A failure keeps the lobby.
+                    self._forget_lobby_of(activity.group.id)
                 self.notices.clear()
                 self._enter(home)
         finally:

@@ -10,7 +10,7 @@ from msgspec import Meta
 
 from consensus.encoding import Record, encode
 from node import system
-from node.errors import OperatorError, trying_to
+from node.errors import DiskError, OperatorError, trying_to
 from node.replica.genesis import RULES_VERSION
 from node.storage.config import DataDir
 from node.storage.files import is_present, read_record, write_atomic
@@ -50,23 +50,34 @@ class StoredLobby(Record, frozen=True):
         """Return False after an update of the rules, or if another table has become current.
 
         That is the lobby's own table if the node crashed just after it had started the game.
+        Raises `DiskError`.
         """
         return self.rules_version == RULES_VERSION and self.last_table == last_table_id(data_dir)
 
 
 def last_table_id(data_dir: DataDir) -> str:
-    """Return the hexadecimal id of the table that was last made current, or "" if it is unknown."""
+    """Return the hexadecimal id of the table that was last made current, or "" if it is unknown.
+
+    Raises `DiskError` if the disk fails to read the file that names the table.
+    """
     try:
         table_dir = data_dir.last_used()
+    except DiskError:
+        raise
     except OperatorError:
         return ""
     return "" if table_dir is None else table_dir.root.name
 
 
 def load_lobby(data_dir: DataDir) -> StoredLobby | None:
-    """Return the stored lobby, or None if its file is missing or damaged."""
+    """Return the stored lobby, or None if its file is missing or damaged.
+
+    Raises `DiskError` if the disk fails to read it, because a new lobby would end the old invite.
+    """
     try:
         return read_record(data_dir.stored_lobby, _TAG, FILE_BYTES_MAX, StoredLobby)
+    except DiskError:
+        raise
     except OperatorError:
         return None
 

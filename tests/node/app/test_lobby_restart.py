@@ -1,5 +1,6 @@
 """An invite outlasts a restart of its host, until the player ends it."""
 
+import re
 from collections.abc import Callable
 
 import pytest
@@ -20,6 +21,7 @@ from tests.node.app.simulated_apps import (
     start_table,
 )
 from tests.node.simulated_commands import Computers, computers, is_live, read_invite
+from tests.node.storage.disk_errors import DISK_ERROR, unreadable_by_disk_error
 
 __all__ = ["apps", "computers"]
 pytestmark = pytest.mark.slow
@@ -93,6 +95,27 @@ async def test_closing_the_lobby_tells_the_joiner_and_leaves_nothing_behind(apps
     state = await anna.call("app")
     assert (state["stage"], state["groups"]) == ("home", [])
     assert parse_invite((await anna.open_lobby())["link"]).group != parse_invite(link).group
+
+
+async def test_disk_error_at_a_restart_is_shown_and_does_not_end_the_invite(apps: Apps) -> None:
+    anna = await apps.start("anna")
+    link = (await anna.open_lobby())["link"]
+    with unreadable_by_disk_error(anna.data_dir.stored_lobby):
+        await restart(anna)
+        state = await anna.call("app")
+    assert state["stage"] == "home"
+    assert re.search(DISK_ERROR, state["error"], re.IGNORECASE)
+    await restart(anna)
+    assert (await lobby_of(anna))["link"] == link
+
+
+async def test_disk_error_while_a_lobby_closes_does_not_stop_the_app(apps: Apps) -> None:
+    anna = await apps.start("anna")
+    await anna.open_lobby()
+    with unreadable_by_disk_error(anna.data_dir.stored_lobby):
+        await anna.call("app/home", {})
+        await anna.wait_for_stage("home")
+    assert (await anna.open_lobby())["link"]
 
 
 async def test_invite_that_was_reset_stays_invalid_after_a_restart(apps: Apps) -> None:

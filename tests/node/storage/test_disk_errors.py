@@ -18,7 +18,7 @@ from node.storage.files import write_file
 from node.storage.folder import REDIRECT_FILE, SPARE_FILE, choose_spare, find_folder, find_spare
 from node.storage.keystore import create_keys
 from node.storage.player import is_new_player, replace_player
-from node.storage.stored_lobby import delete_lobby
+from node.storage.stored_lobby import delete_lobby, last_table_id, load_lobby
 from node.storage.version_mark import require_not_newer
 from tests.node.storage.disk_errors import (
     DISK_ERROR,
@@ -108,6 +108,8 @@ READERS: dict[str, tuple[Callable[[DataDir], Path], Callable[[DataDir], object]]
         lambda data: data.app_settings,
         lambda data: update_app_settings(data, nickname="Anna"),
     ),
+    "stored lobby": (lambda data: data.stored_lobby, load_lobby),
+    "table that the stored lobby follows": (lambda data: data.current_marker, last_table_id),
     "void signatures": (
         lambda data: data.table_dir(CHAIN_ID).void_signatures,
         lambda data: load_void_signatures(data, CHAIN_ID),
@@ -121,7 +123,7 @@ def test_file_that_the_disk_fails_to_read_does_not_count_as_damaged(
     data_dir: DataDir, case: str
 ) -> None:
     find, read = READERS[case]
-    write_file(path := find(data_dir), b"", replace=False)
+    write_file(path := find(data_dir), b"", replace=True)
     with unreadable_by_disk_error(path), pytest.raises(OperatorError, match=DISK_ERROR):
         read(data_dir)
 
