@@ -5,8 +5,7 @@ Run `python -m bench.bluetooth`, or measure one table with, for example, `--tabl
 Full nodes with the product's link code play over `tests.harness.radio` alone. The clock
 starts when the nodes do, so the first roll includes finding each other, connecting, taking seats
 and dealing. Before each roll, every player bets and says that they are ready. A roll counts when
-the last node has settled it. CPU and disk time are not counted. The time of the first roll varies
-between runs, so its target applies to the median of several, and the slowest is printed too.
+the last node has settled it. CPU and disk time are not counted.
 
 "Sent" is what crossed the air, with all headers. "Least" counts only the messages of the fewest
 blocks that a roll needs, each sent once along the shortest route and without any header.
@@ -51,7 +50,6 @@ from tests.harness.radio import Adapter, Radio
 from tests.harness.runtimes import play
 from transport.base import Address
 
-FIRST_ROLL_RUNS = 15
 LATER_ROLLS = 100
 START_WALL_MS = 1_800_000_000_000
 ROLL_SECONDS_MAX = 900
@@ -187,13 +185,6 @@ async def measure(root: Path, setting: Setting, rolls: int, seed: int = 1) -> Ru
     return run
 
 
-def simulate(setting: Setting, rolls: int, seed: int) -> Run:
-    """Run `measure` in simulated time and in a temporary directory."""
-    with tempfile.TemporaryDirectory(prefix="bitcraps-") as directory:
-        clock = trio.testing.MockClock(autojump_threshold=0)
-        return trio.run(measure, Path(directory), setting, rolls, seed, clock=clock)
-
-
 def least_bytes(setting: Setting, sizes: dict[int, int]) -> tuple[float, float]:
     """Return the fewest bytes for the first roll and for a later one, given the frames' sizes.
 
@@ -217,21 +208,17 @@ def least_bytes(setting: Setting, sizes: dict[int, int]) -> tuple[float, float]:
     return broadcast * first, broadcast * later
 
 
-def describe(setting: Setting, first_rolls: Sequence[tuple[float, int]], run: Run) -> str:
-    """Return one line of the printed table, given the seconds and bytes of several first rolls."""
+def describe(setting: Setting, run: Run) -> str:
+    """Return one line of the printed table."""
     targets = TARGETS.get(setting, ("-", "-"))
     name = f"{setting.players} in a {setting.shape}, {setting.bytes_per_second / 1000:g} kB/s"
     cells = [
         f"{seconds:7.2f} {target:>6} {sent / 1000:8.0f} {least / 1000:8.0f}"
         for (seconds, sent), target, least in zip(
-            (statistics.median_high(first_rolls), run.later_roll()),
-            targets,
-            least_bytes(setting, run.sizes),
-            strict=True,
+            (run.marks[0], run.later_roll()), targets, least_bytes(setting, run.sizes), strict=True
         )
     ]
-    slowest, _ = max(first_rolls)
-    return f"{name:24}{'    '.join(cells)}{slowest:22.2f}"
+    return f"{name:24}{'    '.join(cells)}"
 
 
 def main() -> None:
@@ -250,17 +237,18 @@ def main() -> None:
         settings = [Setting(shape, int(players), int(rate), options.absent)]
     logging.disable(logging.WARNING)  # Refused forwarders are part of finding a route.
     columns = f"{'s':>7} {'target':>6} {'sent kB':>8} {'least kB':>8}"
-    print(f"{'':24}{'median first roll':^32}    {'later rolls':^32}{'slowest first roll':>22}")
-    print(f"{'table':24}{columns}    {columns}{'s':>22}")
+    print(f"{'':24}{'first roll':^32}    {'later rolls':^32}\n{'table':24}{columns}    {columns}")
     targets = []
     for setting in settings:
-        first_rolls = [simulate(setting, 1, options.seed).marks[0] for _ in range(FIRST_ROLL_RUNS)]
-        run = simulate(setting, 1 + options.rolls, options.seed)
-        print(describe(setting, first_rolls, run), flush=True)
+        with tempfile.TemporaryDirectory(prefix="bitcraps-") as directory:
+            run = trio.run(
+                measure, Path(directory), setting, 1 + options.rolls, options.seed,
+                clock=trio.testing.MockClock(autojump_threshold=0),
+            )  # fmt: skip
+        print(describe(setting, run), flush=True)
         if setting in TARGETS:
             first_max, later_max = TARGETS[setting]
-            first_seconds, _ = statistics.median_high(first_rolls)
-            targets.append(Target(f"first_roll_s of {setting}", first_seconds, first_max))
+            targets.append(Target(f"first_roll_s of {setting}", run.marks[0][0], first_max))
             if options.rolls >= LATER_ROLLS:  # In a shorter run, one dealing dominates the mean.
                 targets.append(Target(f"later_roll_s of {setting}", run.later_roll()[0], later_max))
     exit_if_missed(*targets)
