@@ -24,7 +24,6 @@ import trio
 
 from node import system
 from node.errors import (
-    DiskError,
     ErrorCode,
     NodeEndedError,
     NoTableError,
@@ -256,13 +255,16 @@ class Node:
         group_id = stored.group if stored else plan.group or os.urandom(NONCE_BYTES)
         self._begin(config, group_id, find_table, Joining())
 
-    def _forget_lobby(self, playing_with: bytes = b"") -> None:
+    def _forget_lobby(self, *, playing_with: bytes = b"", only_of: bytes = b"") -> None:
         """Delete the stored lobby, and with it a group that has never had a table.
 
-        `playing_with` is the id of a group that is known to have one.
+        `playing_with` is the id of a group that is known to have one. If `only_of` is the id of a
+        group, the lobby of any other group is kept.
         """
         try:
             lobby = load_lobby(self.data_dir)
+            if only_of and (lobby is None or lobby.group != only_of):
+                return
             delete_lobby(self.data_dir)
             if lobby is not None and lobby.is_first and lobby.group != playing_with:
                 played = {game.group for game in list_games(self.data_dir, self.results)}
@@ -272,16 +274,6 @@ class Node:
                     self._delete_notes(lobby.group)
         except OperatorError as error:
             log.warning("lobby not deleted reason=%s", error)
-
-    def _forget_lobby_of(self, group_id: bytes) -> None:
-        """Call `_forget_lobby` if the stored lobby is known to belong to the given group."""
-        try:
-            lobby = load_lobby(self.data_dir)
-        except DiskError as error:
-            log.warning("lobby not deleted reason=%s", error)
-            return
-        if lobby is not None and lobby.group == group_id:
-            self._forget_lobby()
 
     def join(self, config: Config, invite: Invite) -> None:
         """Follow an invite to the current game of its group, and play there."""
@@ -379,7 +371,7 @@ class Node:
                         self._delete_empty_games()  # With Home, `games` does this.
                     return
                 if not home.error:  # A failure keeps the lobby.
-                    self._forget_lobby_of(activity.group.id)
+                    self._forget_lobby(only_of=activity.group.id)
                 self.notices.clear()
                 self._enter(home)
         finally:

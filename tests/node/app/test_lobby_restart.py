@@ -118,6 +118,20 @@ async def test_disk_error_while_a_lobby_closes_does_not_stop_the_app(apps: Apps)
     assert (await anna.open_lobby())["link"]
 
 
+async def test_leaving_the_lobby_of_another_group_keeps_the_stored_one(apps: Apps) -> None:
+    anna, ben = await apps.start("anna"), await apps.start("ben")
+    link = (await anna.open_lobby())["link"]
+    with unreadable_by_disk_error(anna.data_dir.stored_lobby):
+        await restart(anna)
+    await anna.join((await ben.open_lobby())["link"])
+    await lobby_of(anna)
+    await anna.call("app/home", {})
+    await anna.wait_for_stage("home")
+    assert anna.data_dir.stored_lobby.exists()
+    await restart(anna)
+    assert (await lobby_of(anna))["link"] == link
+
+
 async def test_invite_that_was_reset_stays_invalid_after_a_restart(apps: Apps) -> None:
     anna, ben = await apps.start("anna"), await apps.start("ben")
     old = (await anna.open_lobby())["link"]
