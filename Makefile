@@ -15,7 +15,7 @@ demo: $(VENV)/.runtime
 # A worker runs a whole module, so its fixtures are set up once. tests/conftest.py orders the modules.
 BY_MODULE := --dist loadfile --no-loadscope-reorder
 
-# Needs only Python. The type check covers the product, because some tests import further packages.
+# Needs only Python. The type check covers the product, because the benchmarks import further packages.
 test: $(VENV)/.test
 	@$(MAKE) --no-print-directory -j2 mypy-product test-quick
 
@@ -43,7 +43,7 @@ programs: $(VENV)/.dev
 test-quick: check-python
 	$(PYTEST) -n logical $(BY_MODULE) -m "not extended"
 
-# It shares its cache with `mypy-linux`, which then has only the tests and benchmarks left to check.
+# It shares its cache with `mypy-linux`, which then has only the benchmarks and examples left to check.
 mypy-product: $(VENV)/.test
 	$(BIN)/mypy --platform linux --cache-dir .mypy_cache/linux -p node -p consensus -p transport -p netsim
 

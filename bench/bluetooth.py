@@ -135,7 +135,7 @@ async def run_node(
         credentials = credentials_of(keys)
         replica = MeasuredReplica(replica_setup(table, keys), journal.load(), journal.block)
         replica.sizes = run.sizes
-        links = BleLinks(adapter, credentials, table.descriptor.group, table.chain_id)  # type: ignore[arg-type]  # a model
+        links = BleLinks(adapter, credentials, table.descriptor.group, table.chain_id)
         runtime = ProtocolRuntime(
             replica, journal, table, LinkSetup(credentials, links),
             wall_ms=lambda: START_WALL_MS + monotonic_ms(),

@@ -72,7 +72,8 @@ def running_cluster(nodes: int, folder: Path) -> Iterator[list[Server]]:
 
 def _call(member: Server, path: str, **request: str) -> Any:
     """Call etcd's JSON API. A member answers only once it has joined its cluster."""
-    with closing(http.client.HTTPConnection(*member.address, timeout=TIMEOUT_SECONDS)) as link:
+    host, port = member.address
+    with closing(http.client.HTTPConnection(host, port, timeout=TIMEOUT_SECONDS)) as link:
         link.request("POST", f"/v3/{path}", json.dumps(request))
         response = link.getresponse()
         assert response.status == http.client.OK, response.read()
