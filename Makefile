@@ -284,40 +284,25 @@ $(VENV)/.wine: $(VENV)/.dev
 
 IS_NEW_ENOUGH := -c 'import sys; sys.exit(sys.version_info < ($(subst .,$(COMMA),$(PYTHON_VERSION))))'
 IS_USABLE := { $(BIN)/python $(IS_NEW_ENOUGH) && $(BIN)/python -c 'import pip'; } 2>/dev/null
-BOOTSTRAP := $(VENV)/bootstrap
 
 # An environment is replaced if its Python is too old or gone. Everything is then installed again.
 $(VENV)/.python: .python-version $(if $(realpath $(BIN)/python),,FORCE)
 	@$(IS_USABLE) || $(MAKE) --no-print-directory new-venv
 	@touch $@
 
-.PHONY: FORCE new-venv uv-venv
+.PHONY: FORCE new-venv
 # It deletes only in a virtual environment, and keeps what else is stored there.
 EMPTY_VENV := [ ! -f "$(VENV)/pyvenv.cfg" ] || rm -rf "$(BIN)" "$(VENV)/lib"
 # If that environment is activated, `PYTHON` is one of the links that are about to be deleted.
 PRINT_REAL_PATH := -c 'import os, sys; print(os.path.realpath(sys.executable))'
 
 new-venv:
-	@command -v $(PYTHON) >/dev/null || \
-	  { echo "BitCraps needs Python $(PYTHON_VERSION) or newer, but $(PYTHON) is missing. Install it, or run make with PYTHON=PATH."; exit 2; }
+	@$(PYTHON) $(IS_NEW_ENOUGH) 2>/dev/null || \
+	  { echo "BitCraps needs Python $(PYTHON_VERSION) or newer, but $(PYTHON) is $$($(PYTHON) --version 2>/dev/null || echo missing)."; \
+	    echo "Install the latest Python. If its command is not python3, run make with PYTHON=PATH."; exit 2; }
 	@$(PYTHON) -c 'import venv, ensurepip' 2>/dev/null || \
 	  { echo "Python's venv module is missing. On Debian or Ubuntu: apt install python3-venv"; exit 2; }
-	@if $(PYTHON) $(IS_NEW_ENOUGH); then \
-	  python=$$($(PYTHON) $(PRINT_REAL_PATH)); $(EMPTY_VENV); "$$python" -m venv $(VENV); fi
-	@$(IS_USABLE) || $(MAKE) --no-print-directory uv-venv
-
-# `PYTHON` is too old, so it only installs uv. That finds the right version, or downloads it into .venv.
-UV_VENV := UV_PYTHON_INSTALL_DIR=$(BOOTSTRAP)/python $(BOOTSTRAP)/bin/uv venv --quiet --allow-existing \
-  --python $(PYTHON_VERSION)
-uv-venv:
-	$(PYTHON) -m venv $(BOOTSTRAP)
-	sed -n '/^uv==/,/[^\\]$$/p' requirements-dev.lock > $(BOOTSTRAP)/uv.lock
-	$(BOOTSTRAP)/bin/python -m pip --disable-pip-version-check --quiet install --require-hashes -r $(BOOTSTRAP)/uv.lock
-	@$(UV_VENV) $(BOOTSTRAP)/trial || \
-	  { echo "BitCraps needs Python $(PYTHON_VERSION) or newer, and could not download it. Install it, and run make again."; exit 2; }
-	@$(EMPTY_VENV)
-	@$(UV_VENV) $(VENV)
-	$(BIN)/python -m ensurepip --default-pip >/dev/null
+	@python=$$($(PYTHON) $(PRINT_REAL_PATH)); $(EMPTY_VENV); "$$python" -m venv $(VENV)
 
 $(VENV)/.runtime: requirements.lock pyproject.toml $(VENV)/.python
 	$(PIP) install --require-hashes -r requirements.lock
