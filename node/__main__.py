@@ -38,10 +38,10 @@ def _load() -> None:
     import logging
 
     from node.system import use_utf8_streams
-    from node.text_input import detect_stdin_encoding
+    from node.text_input import use_utf8_stdin
 
     use_utf8_streams()
-    detect_stdin_encoding()
+    use_utf8_stdin()
     # Discard log records until a node opens its log file, so they do not reach the user's terminal.
     logging.getLogger().addHandler(logging.NullHandler())
     # Imports create many objects and little garbage, so collections during them only cost time

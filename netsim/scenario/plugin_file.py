@@ -60,6 +60,6 @@ def read_plugin(path: str | PathLike[str]) -> PluginFile:
         PluginError: The file is unreadable, too long, or has an unsuitable name.
     """
     try:
-        return PluginFile(Path(path).name, read_text(Path(path), SOURCE_BYTES_MAX, is_python=True))
+        return PluginFile(Path(path).name, read_text(Path(path), SOURCE_BYTES_MAX))
     except (OSError, ValueError) as error:
         raise PluginError(f"cannot read the plug-in {path}: {error}") from None

@@ -43,7 +43,10 @@ class _Stored(Record, frozen=True):
 
 def read_secret(path: Path) -> bytes:
     """Return the cluster secret in a text file. Raises `OperatorError`."""
-    secret = read_text(path, _FILE_BYTES_MAX).strip()
+    try:
+        secret = read_text(path, _FILE_BYTES_MAX).strip()
+    except ValueError as error:
+        raise OperatorError(f"cannot read the cluster secret in {path}: {error}") from None
     if len(secret) < SECRET_CHARS_MIN:
         raise OperatorError(
             f"the cluster secret in {path} has {len(secret)} characters, and needs at least "

@@ -22,6 +22,7 @@ from node.terminal.completion import Complete
 from node.terminal.execute import Answer
 from node.terminal.play import Terminal
 from node.terminal.status_text import QuitTexts
+from node.text_input import NOT_UTF8, is_text
 from node.views.columns import isolate_names
 from node.views.wording import plural
 
@@ -57,9 +58,13 @@ class Keyboard:
         While the user types, the Tab key calls `complete` to get completions of the line.
         """
         self._complete = complete
-        if not is_terminal(sys.stdin):
-            await wait_for_reader(except_bytes=READ_AHEAD_BYTES)
-        return await self._lines.receive()
+        while True:
+            if not is_terminal(sys.stdin):
+                await wait_for_reader(except_bytes=READ_AHEAD_BYTES)
+            if is_text(line := await self._lines.receive()):
+                return line
+            tell(f"Cannot read a line of standard input: {NOT_UTF8}.")
+            self.failures += 1
 
     async def read_input(self) -> None:
         """Read standard input forever: with a prompt if the terminal can show one."""

@@ -6,27 +6,30 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+import trio
 
 from netsim.scenario.plugin_file import read_plugin
 from netsim.scenario.sources import read_scenario_text
 from node.bots.strategies.user_file import StrategyFile
 from node.errors import OperatorError
+from node.group.cluster import read_secret
 from node.storage.config import DataDir, read_config
 from node.storage.folder import REDIRECT_FILE, find_folder
-from node.text_input import _DetectingDecoder, decode_text, detect_stdin_encoding, read_text
+from node.terminal.console import Keyboard
+from node.text_input import read_text, use_utf8_stdin
 
 NAME = "Zo\xeb \u845b\U0001f3b2"
 Save = Callable[[str], bytes]
 
 
-@pytest.fixture(params=["utf-8", "utf-16-le", "utf-16-be", "utf-32-le"])
-def encoding(request: pytest.FixtureRequest) -> str:
-    return str(request.param)
+@pytest.fixture(params=["utf-8", "utf-8-sig"])
+def save(request: pytest.FixtureRequest) -> Save:
+    return lambda text: text.replace("\n", "\r\n").encode(request.param)
 
 
-@pytest.fixture(params=["", "\ufeff"])
-def save(request: pytest.FixtureRequest, encoding: str) -> Save:
-    return lambda text: f"{request.param}{text}".replace("\n", "\r\n").encode(encoding)
+def redirect_input(monkeypatch, data):
+    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(data), "ascii"))
+    use_utf8_stdin()
 
 
 def test_every_kind_of_file_is_read(tmp_path: Path, save: Save) -> None:
@@ -42,30 +45,46 @@ def test_every_kind_of_file_is_read(tmp_path: Path, save: Save) -> None:
 
 
 def test_redirected_input_is_read(monkeypatch: pytest.MonkeyPatch, save: Save) -> None:
-    monkeypatch.setattr(sys, "stdin", io.TextIOWrapper(io.BytesIO(save(f"sit\n{NAME}")), "ascii"))
-    detect_stdin_encoding()
+    redirect_input(monkeypatch, save(f"sit\n{NAME}"))
     assert [sys.stdin.readline(100) for _ in range(3)] == ["sit\n", NAME, ""]
 
 
-def test_short_line_from_a_slow_pipe_is_not_held_back(save: Save) -> None:
-    decoder = _DetectingDecoder()
-    assert "".join(decoder.decode(bytes([byte])) for byte in save("y\n")) == "y\r\n"
+@pytest.mark.real_os("reads standard input in a thread")
+async def test_commands_in_utf16_fail_with_advice(monkeypatch, capsys):
+    redirect_input(monkeypatch, "sit".encode("utf-16"))
+    read = Keyboard()
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(read.read_input)
+        assert (await read(), read.failures) == ("", 1)
+        nursery.cancel_scope.cancel()
+    assert "save it as UTF-8" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
     "data",
-    [b"# caf\xe9\n", b"a = 1\n" + "b = 2".encode("utf-16-le"), "a = 1".encode("utf-16")[:-1]],
-    ids=["code page", "two encodings", "truncated"],
+    [
+        b"# caf\xe9\n",
+        b"a = 1\n" + "b = 2".encode("utf-16-le"),
+        "a = 1".encode("utf-16"),
+        "a = 1".encode("utf-32-be"),
+    ],
+    ids=["code page", "two encodings", "UTF-16", "UTF-32 without a mark"],
 )
 def test_other_files_are_refused_with_advice(tmp_path: Path, data: bytes) -> None:
-    (file := tmp_path / "mine.py").write_bytes(data)
-    for read in (read_scenario_text, read_plugin):
-        with pytest.raises(OperatorError, match=r"mine\.py.*save it as UTF-8"):
-            read(str(file))
-
-
-def test_python_file_may_declare_a_code_page() -> None:
-    assert decode_text(b"# coding: cp1252\n# \x80", is_python=True).endswith("\u20ac")
+    for file in tmp_path / "mine.py", DataDir(tmp_path).config, tmp_path / REDIRECT_FILE:
+        file.write_bytes(data)
+    file = tmp_path / "mine.py"
+    for read in (
+        lambda: read_scenario_text(str(file)),
+        lambda: read_plugin(file),
+        lambda: read_secret(file),
+        lambda: StrategyFile(str(file), lambda _view: 0, pytest.fail),
+        lambda: read_config(DataDir(tmp_path)),
+        lambda: find_folder(tmp_path),
+    ):
+        with pytest.raises(OperatorError, match="save it as UTF-8") as refusal:
+            read()
+        assert str(tmp_path) in str(refusal.value)
 
 
 def test_file_over_the_limit_is_refused(tmp_path: Path) -> None:
