@@ -21,6 +21,7 @@ from node.analysis.timeline import EventFilter
 from node.recording.ring_buffer import RecordingRing, read_entries
 from node.storage.config import DataDir
 from node.storage.files import lock_data_dir
+from node.time_format import local_time
 from tests.node.analysis.recordings import LogCommand
 
 pytestmark = [pytest.mark.slow, pytest.mark.simulation]
@@ -55,7 +56,7 @@ def test_stall_in_the_previous_game_is_reported(
     assert (code, output.splitlines()[-1]) == (1, "problems found at 1 of 2 tables")
     assert "no problems" not in output
     assert log(two_games, "--table", second.short_id)[0] == 0
-    assert log(two_games, "--since", f"@{first.periods[-1][1] + 1}ms")[0] == 0
+    assert log(two_games, "--since", local_time(first.periods[-1][1] + 1).isoformat())[0] == 0
     assert log("bundle", tmp_path / "report.zip", two_games)[0] == 0
     for path in two_games, tmp_path / "report.zip":
         assert {stall["table"] for stall in json.loads(log("--json", path)[1])["stalls"]} == {
