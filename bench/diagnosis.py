@@ -336,7 +336,7 @@ def main() -> None:
     add("--dir", type=Path, help="keep the data directories here, and reuse those that exist")
     add("--replay", action="store_true", help="ignore the reports that the nodes saved")
     add("--seconds", type=float, default=math.inf, help="start no case after this time")
-    add("--jobs", type=int, default=os.cpu_count(), help="worker processes")
+    add("--jobs", type=int, default=os.process_cpu_count(), help="worker processes")
     add("--verbose", action="store_true", help="describe every case, not only the wrong ones")
     add("--json", action="store_true", help="print the score of each case instead of the table")
     options = parser.parse_args()

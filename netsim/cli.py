@@ -52,7 +52,7 @@ from node.cli.progress import ProgressLine
 from node.errors import OperatorError, install_hint
 from node.startup import EXIT_INTERRUPTED
 from node.storage.files import write_file
-from node.system import count_cores, create_private, remove, use_utf8_streams
+from node.system import create_private, remove, use_utf8_streams
 from node.views.wording import plural
 
 EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
@@ -175,7 +175,7 @@ def show(name: str) -> None:
 @click.option("--runs", type=click.Path(path_type=Path), default=Path("runs"), show_default=True,
               help="Directory in which to save the results and the trace.")  # fmt: skip
 @click.option("--no-save", is_flag=True, help="Do not save the results or the trace.")
-@click.option("--jobs", type=_JOBS, default=count_cores, help=_JOBS_HELP)
+@click.option("--jobs", type=_JOBS, default=os.process_cpu_count, help=_JOBS_HELP)
 @_plugin_option
 def run(  # noqa: PLR0917  (one parameter per option)
     scenario: str,
@@ -250,7 +250,7 @@ def _parse_time_ms(text: str) -> int:
 @click.option("--record", type=click.Path(path_type=Path), metavar="DIR",
               help="Save each node's recording and any log, for `bitcraps log DIR`.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
-@click.option("--jobs", type=_JOBS, default=count_cores, help=_JOBS_HELP)
+@click.option("--jobs", type=_JOBS, default=os.process_cpu_count, help=_JOBS_HELP)
 @_plugin_option
 def replay(  # noqa: PLR0917  (one parameter per option)
     token: str,
@@ -360,9 +360,8 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
     _prepare_directory(runs, "--runs")
     results = Sweep(parsed, len(seed_range))
     progress = _SweepProgress(results)
-    threads = (
-        dask_engine(scheduler, progress.warn) if scheduler else local_engine(jobs or count_cores())
-    )
+    jobs = jobs or os.process_cpu_count() or 1
+    threads = dask_engine(scheduler, progress.warn) if scheduler else local_engine(jobs)
     # After an interruption, print and save the partial results. The verdict cannot be `ok` then.
     try:
         with _interrupts().catching(), threads as opened:

@@ -54,13 +54,6 @@ which is enough for a reader or a virus scanner to finish with one of our small 
 """
 
 
-def count_cores() -> int:
-    """Return the number of CPU cores that this process may use."""
-    if sys.platform == "linux":
-        return len(os.sched_getaffinity(0))
-    return os.cpu_count() or 1
-
-
 def create_private(path: Path) -> BinaryIO:
     """Create a private file and open it for writing. Raises `FileExistsError`, also for a link."""
     return os.fdopen(open_private(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL), "wb")
@@ -153,11 +146,7 @@ def is_own(path: Path) -> bool:
 
 def is_link(path: Path) -> bool:
     """Return True for a symbolic link or a Windows junction, and False for a missing file."""
-    if sys.platform == "win32":
-        with suppress(OSError):
-            if path.lstat().st_reparse_tag == stat.IO_REPARSE_TAG_MOUNT_POINT:
-                return True
-    return path.is_symlink()
+    return path.is_symlink() or path.is_junction()
 
 
 def is_writable(path: Path) -> bool:

@@ -101,7 +101,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
 
     The tests with real processes and browsers spend about half of their time waiting.
     """
-    cores = os.cpu_count() or 1
+    cores = os.process_cpu_count() or 1
     return cores if config.option.numprocesses == "logical" else 2 * cores
 
 

@@ -5,6 +5,7 @@ Each failure prints the command that repeats it. The exit code is then 1.
 """
 
 import json
+import os
 import shutil
 import subprocess
 import sys
@@ -20,7 +21,7 @@ import msgspec
 
 from netsim.runner.sweep_report import Summary, format_sweep
 from netsim.scenario.sources import list_builtin_scenarios, load_scenario
-from node.system import count_cores, use_utf8_streams
+from node.system import use_utf8_streams
 
 PARTY_SCENARIOS = ("party-swarm",)
 """Complete nodes and phones, whose people press any button. It has found the most faults."""
@@ -51,7 +52,7 @@ def hunt_tests(deadline: float, options: Sequence[str] = ("-m", "seeded")) -> bo
             if time.monotonic() > deadline:
                 return True
 
-    with ThreadPoolExecutor(cores := count_cores()) as threads:
+    with ThreadPoolExecutor(cores := os.process_cpu_count() or 1) as threads:
         return all([*threads.map(run_seeds, range(cores))])
 
 

@@ -30,7 +30,7 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
         f"code, and {EXIT_UNFINISHED} if the time ran out.",
     )
     parser.add_argument("--seconds", type=int, default=3_600, help="time budget")
-    parser.add_argument("--jobs", type=int, default=os.cpu_count() or 1, help="worker processes")
+    parser.add_argument("--jobs", type=int, default=os.process_cpu_count(), help="worker processes")
     parser.add_argument(
         "--results", type=Path, default=ROOT / "runs" / "mutants.jsonl",
         help="file from which the next run resumes; delete it after you change the product code",

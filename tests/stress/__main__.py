@@ -22,7 +22,7 @@ from netsim.checkers.invariants import InvariantViolationError
 from node.network import upnp
 from node.replica.genesis import MEMBERS_MAX
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
-from node.system import IS_LINUX, count_cores, use_utf8_streams
+from node.system import IS_LINUX, use_utf8_streams
 from tests.consensus import twins
 from tests.harness.simulated_os import run_simulated
 from tests.stress.catch_up import BLOCKS, CatchUpRun
@@ -249,7 +249,7 @@ def lids(only: tuple[str, ...], stride: int, seed: int) -> None:
     The sender's lid closes, or it loses power. A failure prints a scenario for `netsim run`.
     """
     numbers = _sample_points(stride, seed)
-    with multiprocessing.get_context("spawn").Pool(count_cores()) as pool:
+    with multiprocessing.get_context("spawn").Pool() as pool:
         runs = {
             name: pool.apply_async(SERIES[name].count_fates, [numbers]) for name in only or SERIES
         }
