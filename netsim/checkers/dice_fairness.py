@@ -2,8 +2,11 @@
 
 from collections.abc import Sequence
 
+from node.views.fairness import chi_square
+
 OUTCOMES = 36
 """The ordered outcomes of two dice, from 1-1 to 6-6. The test has 35 degrees of freedom."""
+FAIR_WEIGHTS = (1,) * OUTCOMES
 ROLLS_MIN = 5 * OUTCOMES
 """The fewest rolls for which the chi-square test is valid: five expected per outcome."""
 CHI_SQUARE_MAX = 95.0
@@ -14,16 +17,9 @@ sweeps.
 """
 
 
-def chi_square(counts: Sequence[int]) -> float:
-    """Return Pearson's statistic against 36 equally likely outcomes, or 0 without rolls."""
-    rolls = sum(counts)
-    expected = rolls / OUTCOMES
-    return sum((count - expected) ** 2 for count in counts) / expected if rolls else 0.0
-
-
 def validate_dice(counts: Sequence[int]) -> str:
     """Return a violation message if the outcome counts show biased dice, otherwise ""."""
-    statistic = chi_square(counts)
+    statistic = chi_square(counts, FAIR_WEIGHTS)
     if sum(counts) < ROLLS_MIN or statistic <= CHI_SQUARE_MAX:
         return ""
     return (

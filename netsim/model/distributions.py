@@ -32,8 +32,8 @@ def parse_duration(text: str) -> int:
     return round(duration_us)
 
 
-def format_duration(duration_us: int) -> str:
-    """Format a duration in the largest unit that represents it exactly."""
+def duration_literal(duration_us: int) -> str:
+    """Return the text that `parse_duration` reads as exactly this duration, in the largest unit."""
     for unit in ("h", "m", "s", "ms"):
         if duration_us and duration_us % _UNITS[unit] == 0:
             return f"{duration_us // _UNITS[unit]}{unit}"
@@ -69,7 +69,7 @@ class Duration(_Time):
 
     @override
     def __str__(self) -> str:
-        return format_duration(self.us)
+        return duration_literal(self.us)
 
 
 class ClockJump(Duration):
@@ -160,7 +160,7 @@ class Window(_Time):
 
     @override
     def __str__(self) -> str:
-        first = format_duration(self.first_us)
+        first = duration_literal(self.first_us)
         return (
-            first if self.first_us == self.last_us else f"{first}..{format_duration(self.last_us)}"
+            first if self.first_us == self.last_us else f"{first}..{duration_literal(self.last_us)}"
         )

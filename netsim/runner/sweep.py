@@ -28,7 +28,7 @@ from typing import Any, ClassVar
 import msgspec
 from msgspec.structs import replace
 
-from netsim.checkers.dice_fairness import chi_square, validate_dice
+from netsim.checkers.dice_fairness import FAIR_WEIGHTS, validate_dice
 from netsim.checkers.house_edge import (
     ALL_TABLES,
     BETS,
@@ -55,6 +55,7 @@ from netsim.scenario.reachable import reachable_counters
 from netsim.scenario.schema import Scenario
 from netsim.scenario.toml_format import format_scenario
 from node.errors import OperatorError
+from node.views.fairness import chi_square
 
 RERUN_EVERY = 20
 """Seeds that are multiples of this number are run twice, in different processes."""
@@ -272,7 +273,7 @@ def _dice_to_dict(counts: Mapping[str, Sequence[int]]) -> dict[str, Any]:
     bets = {name: estimate_edge(name, counts[name]) for name in BETS if name in counts}
     return {
         "rolls": sum(counts["rolls"]),
-        "chi_square": round(chi_square(counts["rolls"]), 1),
+        "chi_square": round(float(chi_square(counts["rolls"], FAIR_WEIGHTS)), 1),
         "bets": msgspec.to_builtins(bets),
     }
 

@@ -14,6 +14,7 @@ from typing import Self
 import click
 
 from node.system import is_terminal
+from node.time_format import format_duration
 from node.views.columns import clip, pad, text_width
 
 REDRAW_SECONDS = 0.5
@@ -59,14 +60,15 @@ class ProgressLine:
             click.echo(f"\r{line}", nl=False, err=True)
 
     def count(self, done: int, total: int, units: str) -> None:
-        """Draw a line such as "20 of 500 hands, 8 s left"."""
+        """Draw a line such as "20 of 500 hands, 18 s left"."""
         self.draw(f"{done:,} of {total:,} {units}, {self.time_left(done, total)}")
 
     def time_left(self, done: int, total: int) -> str:
-        """Estimate the remaining time from the speed so far, as in "8 s left"."""
+        """Estimate the remaining time from the speed so far, as in "18 s left"."""
         if not done:
             return "waiting for the first results"
-        return f"{_format_duration(self.seconds / done * max(total - done, 0))} left"
+        left_ms = round(1_000 * self.seconds / done * max(total - done, 0))
+        return f"{format_duration(left_ms)} left"
 
     def warn(self, text: str) -> None:
         """Print a line above this one, also if standard error is not a terminal."""
@@ -91,7 +93,7 @@ def showing_activity(activity: str) -> Iterator[None]:
     def redraw() -> None:
         with line:
             while not is_done.wait(REDRAW_SECONDS):
-                line.draw(f"{activity}, {_format_duration(line.seconds)} so far")
+                line.draw(f"{activity}, {format_duration(round(1_000 * line.seconds))} so far")
 
     thread = threading.Thread(target=redraw, daemon=True)
     thread.start()
@@ -100,9 +102,3 @@ def showing_activity(activity: str) -> Iterator[None]:
     finally:
         is_done.set()
         thread.join()
-
-
-def _format_duration(seconds: float) -> str:
-    if seconds < 120:
-        return f"{seconds:.0f} s"
-    return f"{seconds / 60:.0f} min" if seconds < 7_200 else f"{seconds / 3_600:.1f} h"

@@ -223,7 +223,7 @@ def test_sweep_shows_progress_speed_and_violations_on_terminal(tmp_path: Path) -
     text = output.decode()
     assert run.returncode == 1
     assert re.search(
-        r"\r\d of 3 seeds, \d violated, [\d.]+ seeds/s, [\d.]+ simulated s/s, \d+ s left", text
+        r"\r\d of 3 seeds, \d violated, [\d.]+ seeds/s, [\d.]+ simulated s/s, [\d.]+ s left", text
     )
     assert "seed 2: L " in text
 

@@ -3,7 +3,12 @@
 import pytest
 from msgspec.structs import replace
 
-from netsim.model.distributions import DurationDistribution, Window, format_duration, parse_duration
+from netsim.model.distributions import (
+    DurationDistribution,
+    Window,
+    duration_literal,
+    parse_duration,
+)
 from netsim.scenario import schema as s
 from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
@@ -240,7 +245,7 @@ def test_swarm_draws_each_limit_and_small_tables_without_a_faulty_node() -> None
 
 def test_durations_and_distributions_parse_and_sample_within_range() -> None:
     for text in ("250us", "20ms", "1s", "2m", "1h", "0s", "-200ms"):
-        assert parse_duration(format_duration(parse_duration(text))) == parse_duration(text)
+        assert parse_duration(duration_literal(parse_duration(text))) == parse_duration(text)
     import random
 
     rng = random.Random(1)
