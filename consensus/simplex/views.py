@@ -288,36 +288,46 @@ class Views:
         `sender` is the peer that delivered the vote, or None if the signature is already verified.
         If the sender is not the signer, the signature is verified before the vote is counted.
         """
-        view_state = self._states.get(view)
-        payload, signature = envelope.payload, envelope.signature
-        forwarded = sender is not None and sender != signer
-        if forwarded:
-            if view_state is not None and not view_state.tally.would_count(kind, payload, signer):
+        if sender is not None and sender != signer:
+            if not self._would_count(kind, view, envelope.payload, signer):
                 return
-            if not self._verifier.check(signer, payload, signature):
-                assert sender is not None
+            if not self._verifier.check(signer, envelope.payload, envelope.signature):
                 self.faults.append((sender, "invalid vote signature"))
                 return
-        view_state = view_state or self.get_or_create(view)
-        verified = forwarded or sender is None
+        is_verified = sender != signer  # A vote straight from its signer is verified later.
+        view_state = self.get_or_create(view)
         statement = view_state.tally.add(
-            kind, block_digest, payload, signer, signature, verified=verified
+            kind, block_digest, envelope.payload, signer, envelope.signature, verified=is_verified
         )
         if statement is None:
             return
-        self._statements[payload] = statement
-        for other, _ in view_state.tally.equivocations(statement, 1 << signer):
-            if statement.signers >> signer & 1:  # False once the signature has been found invalid
-                self._record_equivocation(view_state.tally, statement, other, signer)
-        if view <= self.final.view:
-            return
-        count = statement.signers.bit_count()
+        self._statements[envelope.payload] = statement
+        self._collect_evidence_against(view_state.tally, statement, signer)
+        if view > self.final.view:
+            self._check_thresholds(view_state, statement, signer)
+
+    def _would_count(
+        self, kind: VoteKind, view: int, payload: bytes, signer: ValidatorIndex
+    ) -> bool:
+        """Return True if the tally needs a vote, so that its signature is worth verifying."""
+        view_state = self._states.get(view)
+        return view_state is None or view_state.tally.would_count(kind, payload, signer)
+
+    def _check_thresholds(
+        self, view_state: ViewState, statement: Statement, signer: ValidatorIndex
+    ) -> None:
+        """Queue a quorum for `certify_quorums`, and set `dirty` if a rule may now fire.
+
+        Below a quorum, only votes to nullify can make a rule fire.
+        """
+        kind, count = statement.kind, statement.signers.bit_count()
         if count >= self._validators.q:
             if _certificate_of(view_state, kind) is None:
                 self._with_quorum.append(statement)
                 self.dirty = True
-        elif kind is NULLIFY and view == self.view:
-            self.dirty |= count > self._validators.f or signer == self._validators.leader(self.view)
+        elif kind is NULLIFY and view_state.view == self.view:
+            has_honest_signer = count > self._validators.f
+            self.dirty |= has_honest_signer or signer == self._validators.leader(self.view)
         elif kind is NULLIFY:
             self.dirty |= view_state.notarization is not None and self.is_tip_stuck()
 
@@ -502,36 +512,59 @@ class Views:
         try:
             header = decode_as(proposal.header, Header)
             vote = parse_envelope(proposal.vote) if isinstance(proposal, Proposal) else None
-            if header.epoch != self._verifier.epoch:
+            if self._is_ignored(header):
                 return None
             view, proposal_hash = header.view, block_hash(proposal.header)
-            view_state = self._states.get(view)
             leader = self._validators.leader(view)
-            if view <= self.final.view or leader == self._me:
-                return None
             if not (self._is_by_leader(view, proposal_hash, vote) if vote else sender == leader):
                 self.faults.append((sender, "proposal lacks its leader's vote"))
                 return None
-            is_stored = (
-                view_state and view_state.proposal and view_state.proposal.hash == proposal_hash
-            )
-            if is_stored or (
-                view <= self.view and not self._accepts_proposal(view, view_state, proposal_hash)
-            ):
-                if vote:
-                    self._count(NOTARIZE, view, proposal_hash, vote, leader, sender=None)
+            if self._is_unneeded(view, proposal_hash):
+                self._count_leader_vote(view, proposal_hash, vote)
                 return None
             block = join_block(proposal_hash, header, proposal.header, proposal.body)
         except DecodeError:
             self.faults.append((sender, "malformed proposal"))
             return None
-        if view > max(self.view, self.top_view + 1) and not self._justifies_entry(block):
+        is_beyond_known_views = view > max(self.view, self.top_view + 1)
+        if is_beyond_known_views and not self._justifies_entry(block):
             self.faults.append((leader, f"proposal lacks a certificate for entering view {view}"))
             return None
+        self._count_leader_vote(view, proposal_hash, vote)
+        return self._store_proposal(block)
+
+    def _is_ignored(self, header: Header) -> bool:
+        """Return True if a header's view is in another epoch, is final, or is led by this node."""
+        return (
+            header.epoch != self._verifier.epoch
+            or header.view <= self.final.view
+            or self._validators.leader(header.view) == self._me
+        )
+
+    def _is_unneeded(self, view: int, proposal_hash: BlockHash) -> bool:
+        """Return True if a block is already stored, or if its view no longer accepts it.
+
+        For a view that this node has not reached, `_store_proposal` decides the latter, because
+        the block may carry a certificate that this node needs.
+        """
+        view_state = self._states.get(view)
+        stored = view_state.proposal if view_state is not None else None
+        is_stored = stored is not None and stored.hash == proposal_hash
+        is_late = view <= self.view and not self._accepts_proposal(view, view_state, proposal_hash)
+        return is_stored or is_late
+
+    def _count_leader_vote(
+        self, view: int, proposal_hash: BlockHash, vote: Envelope | None
+    ) -> None:
+        """Count the verified vote that came with a proposal. An early proposal has none."""
         if vote:
+            leader = self._validators.leader(view)
             self._count(NOTARIZE, view, proposal_hash, vote, leader, sender=None)
-        view_state = self.get_or_create(view)
-        if not self._accepts_proposal(view, view_state, proposal_hash):
+
+    def _store_proposal(self, block: Block) -> Block | None:
+        """Make `block` the proposal of its view and return it, if the view accepts it."""
+        view_state = self.get_or_create(block.header.view)
+        if not self._accepts_proposal(view_state.view, view_state, block.hash):
             return None
         view_state.proposal, view_state.justified, view_state.fault = block, False, ""
         self.dirty = True
@@ -665,6 +698,14 @@ class Views:
         """Build evidence against each signer of `statement` that also cast a conflicting vote."""
         for other, equivocators in tally.equivocations(statement, statement.signers):
             for signer in mask_indices(equivocators):
+                self._record_equivocation(tally, statement, other, signer)
+
+    def _collect_evidence_against(
+        self, tally: Tally, statement: Statement, signer: ValidatorIndex
+    ) -> None:
+        """Build evidence against `signer` for each of its votes that conflicts with `statement`."""
+        for other, _ in tally.equivocations(statement, 1 << signer):
+            if statement.signers >> signer & 1:  # False once the signature has been found invalid
                 self._record_equivocation(tally, statement, other, signer)
 
     def _record_equivocation(

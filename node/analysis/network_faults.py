@@ -385,30 +385,32 @@ def _reached_sides(
     A side counts if frames from the member arrived there during `outage`. If no frames arrived on
     any side, as happens at an idle table, the links decide instead: a side counts if the member's
     link to it stayed open although the outage lasted long enough to close other links.
+    A side never counts if one of the `doubtful` gaps shows that the member's link to it had closed.
     """
-    middle_ms = sum(outage.period) // 2
-    cut = {
+    disconnected = _ends_of_closed_links(slot, doubtful, at_ms=sum(outage.period) // 2)
+    candidates = [index for index, side in enumerate(sides) if disconnected.isdisjoint(side)]
+
+    def has_received_frames(peer: int) -> bool:
+        since_ms = outage.due_ms + IN_FLIGHT_MS
+        return table.traffic[peer].has_frames_from(slot, since_ms, outage.lasted_ms)
+
+    def has_kept_link_open(peer: int) -> bool:
+        return table.traffic[peer].link_end_ms(slot, outage.start_ms) >= outage.end_ms
+
+    reached = [index for index in candidates if any(map(has_received_frames, sides[index]))]
+    if not reached and outage.has_closed:
+        reached = [index for index in candidates if any(map(has_kept_link_open, sides[index]))]
+    return reached
+
+
+def _ends_of_closed_links(slot: int, gaps: Sequence[_Gap], at_ms: int) -> set[int]:
+    """Return both ends of each link of `slot` that closed during a gap which includes `at_ms`."""
+    return {
         end
-        for gap in doubtful
-        if gap.has_closed and slot in gap.link and gap.start_ms <= middle_ms <= gap.end_ms
+        for gap in gaps
+        if gap.has_closed and slot in gap.link and gap.start_ms <= at_ms <= gap.end_ms
         for end in gap.link
     }
-    candidates = [
-        (index, table.traffic[peer])
-        for index, side in enumerate(sides)
-        if cut.isdisjoint(side)
-        for peer in side
-    ]
-    reached = {
-        index
-        for index, traffic in candidates
-        if traffic.has_frames_from(slot, outage.due_ms + IN_FLIGHT_MS, outage.lasted_ms)
-    } or {
-        index
-        for index, traffic in candidates
-        if outage.has_closed and traffic.link_end_ms(slot, outage.start_ms) >= outage.end_ms
-    }
-    return sorted(reached)
 
 
 def _is_between_sides(gap: _Gap, incident: Incident) -> bool:

@@ -308,30 +308,40 @@ def summarize(
     quotes, unquoted = find_quotes(table)
     stalls = find_stalls(table)
     incidents = find_incidents(table, stalls)
-    known = [incident for incident in incidents if incident.kind is not Kind.UNKNOWN]
     return RecordingSummary(
-        _header_lines(table),
-        table,
-        tuple(quotes),
-        unquoted,
-        tuple(incidents),
-        tuple(
-            replace(stall, reason="") if is_explained(table, stall, known) else stall
-            for stall in stalls
-        ),
-        (*_slow_notes(table, incidents), *_fault_notes(table), *phone_notes(table)),
-        tuple(f"gap       {gap}" for report in reports for gap in report.gaps),
-        has_problems=bool(stalls)
-        or any(
-            entry.note.level is Level.ERROR and entry.end_ms >= table.start_ms
-            for entry in table.logged
-        )
-        or any(report.faults for report in reports)
-        or any(
-            incident.kind not in {Kind.STOP, Kind.MOVE, Kind.PHONE_LEFT, Kind.UNKNOWN}
-            for incident in incidents
-        ),
+        header=_header_lines(table),
+        table=table,
+        quotes=tuple(quotes),
+        unquoted=unquoted,
+        incidents=tuple(incidents),
+        stalls=_clear_explained_reasons(table, stalls, incidents),
+        notes=(*_slow_notes(table, incidents), *_fault_notes(table), *phone_notes(table)),
+        gaps=tuple(f"gap       {gap}" for report in reports for gap in report.gaps),
+        has_problems=_has_problems(table, stalls, incidents),
     )
+
+
+def _clear_explained_reasons(
+    table: Table, stalls: Sequence[SharedStall], incidents: Sequence[Incident]
+) -> tuple[SharedStall, ...]:
+    """Remove a node's own diagnosis from each stall that an incident of a known kind explains."""
+    known = [incident for incident in incidents if incident.kind is not Kind.UNKNOWN]
+    return tuple(
+        replace(stall, reason="") if is_explained(table, stall, known) else stall
+        for stall in stalls
+    )
+
+
+def _has_problems(
+    table: Table, stalls: Sequence[SharedStall], incidents: Sequence[Incident]
+) -> bool:
+    has_logged_error = any(
+        entry.note.level is Level.ERROR and entry.end_ms >= table.start_ms for entry in table.logged
+    )
+    has_invalid_message = any(report.faults for report in table.reports)
+    chosen_or_unknown = {Kind.STOP, Kind.MOVE, Kind.PHONE_LEFT, Kind.UNKNOWN}
+    has_fault = any(incident.kind not in chosen_or_unknown for incident in incidents)
+    return bool(stalls) or has_logged_error or has_invalid_message or has_fault
 
 
 def _header_lines(table: Table) -> tuple[str, ...]:

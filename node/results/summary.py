@@ -5,6 +5,7 @@ For that reason its limits may grow, but never shrink.
 """
 
 import enum
+from collections.abc import Sequence
 from typing import Annotated, TypeAlias
 
 import msgspec
@@ -190,22 +191,7 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
     """Return the result of the table that `descriptor` created, at the final block of `state`."""
     game, membership = state.game, state.membership
     members, closing = membership.members, cash_out(game)
-    colors = [n % NO_COLOR for n in colors_of(descriptor, [member.nickname for member in members])]
-    has_guests = any(member.guest for member in members)
-    seated = {slot for session in game.sessions if session for slot in session.seat_of}
-    for slot, (member, account) in enumerate(zip(members, game.accounts, strict=True)):
-        plays = member.guest or slot in seated or account.rolls or account.rebuys
-        if not plays and (has_guests or member.is_table):
-            colors[slot] = NO_COLOR
-    has_bet = [
-        account.rolls > 0 or stack != account.bought_in
-        for account, stack in zip(game.accounts, closing.stacks, strict=True)
-    ]
-    if membership.has_ended and any(has_bet):
-        colors = [color if has_bet[slot] else NO_COLOR for slot, color in enumerate(colors)]
-    status = Status.ENDED if membership.has_ended else Status.OPEN
-    if any(session is not None and session.phase == Phase.CLOSED for session in game.sessions):
-        status = Status.ROLL_PENDING
+    colors = _colors(descriptor, state, closing.stacks)
     return Summary(
         group=descriptor.group,
         chain_id=chain_id_of(descriptor),
@@ -213,7 +199,7 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
         rules_version=descriptor.version,
         height=state.height,
         time_ms=state.time_ms,
-        status=status,
+        status=_status(state),
         founders=tuple(descriptor.members[slot].identity for slot in descriptor.validators),
         validators=tuple(members[slot].identity for slot in membership.validator_slots),
         bank_opening=game.params.bank,
@@ -236,3 +222,41 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
         ),
         continues=descriptor.continues,
     )
+
+
+def _status(state: ChainState) -> Status:
+    sessions = state.game.sessions
+    if any(session is not None and session.phase == Phase.CLOSED for session in sessions):
+        return Status.ROLL_PENDING
+    return Status.ENDED if state.membership.has_ended else Status.OPEN
+
+
+def _colors(descriptor: Descriptor, state: ChainState, stacks: Sequence[int]) -> list[int]:
+    """Return each member's color, or `NO_COLOR` for a member who is not a player."""
+    colors = colors_of(descriptor, [member.nickname for member in state.membership.members])
+    non_players = _find_mere_hosts(state) | _find_spectators(state, stacks)
+    return [NO_COLOR if slot in non_players else n % NO_COLOR for slot, n in enumerate(colors)]
+
+
+def _find_mere_hosts(state: ChainState) -> set[int]:
+    """Return the slots of the computers that only host players, and have not played."""
+    game, members = state.game, state.membership.members
+    has_guests = any(member.guest for member in members)
+    seated = {slot for session in game.sessions if session for slot in session.seat_of}
+    hosts = set()
+    for slot, (member, account) in enumerate(zip(members, game.accounts, strict=True)):
+        plays = member.guest or slot in seated or account.rolls or account.rebuys
+        if not plays and (has_guests or member.is_table):
+            hosts.add(slot)
+    return hosts
+
+
+def _find_spectators(state: ChainState, stacks: Sequence[int]) -> set[int]:
+    """Return the slots of the members who never bet in an ended game in which others did."""
+    has_bet = [
+        account.rolls > 0 or stack != account.bought_in
+        for account, stack in zip(state.game.accounts, stacks, strict=True)
+    ]
+    if state.membership.has_ended and any(has_bet):
+        return {slot for slot in range(len(has_bet)) if not has_bet[slot]}
+    return set()
