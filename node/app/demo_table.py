@@ -28,6 +28,7 @@ from node.game.session import COUNTDOWN_MS
 from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
 from node.output import READ_AHEAD_BYTES, wait_for_reader
+from node.recording.log_setup import create_log
 from node.replica.names import name_key, validate_name
 from node.results.inspection import NodeSummary, find_inconsistency, read_node_summary
 from node.settings.defaults import BUY_IN
@@ -94,6 +95,7 @@ class NodeProcess:
     async def start(self, stdin_text: str = "") -> None:
         """Start or restart the process, and write `stdin_text` to its standard input."""
         command = [*OWN_COMMAND, *self.arguments, "--exit-on-eof"]
+        create_log(self.log)
         with self.log.open("ab") as log:
             self.process = await trio.lowlevel.open_process(
                 [*self.wrapper, *command],

@@ -292,7 +292,7 @@ class GetProblemReport(Request, frozen=True):
         with trying_to("write the report"), TemporaryDirectory(prefix="bitcraps-") as directory:
             file, data_dir = Path(directory, "report.zip"), caller.node.data_dir
             if data_dir.current() is None:
-                raise OperatorError("no game is recorded on this computer: send only the log file")
+                raise OperatorError("no game is recorded on this computer, so there is no report")
             command = (*OWN_COMMAND, "log", "bundle", file, data_dir.root.absolute())
             result = await trio.run_process(
                 command, capture_stdout=True, capture_stderr=True, check=False

@@ -26,9 +26,9 @@ from pathlib import Path
 from typing import override
 
 from node.errors import OperatorError, trying_to, unwrap_operator_error
-from node.storage.config import APP_LOG_FILE
-from node.storage.files import make_directory, require_regular, write_file
-from node.system import is_stderr_a_log
+from node.storage.config import APP_LOG_FILE, DataDir
+from node.storage.files import is_present, make_directory, require_regular, write_file
+from node.system import create_private, is_link, is_stderr_a_log, make_private
 
 log = logging.getLogger(__name__)
 
@@ -185,6 +185,20 @@ def _convert(path: Path, *, as_json: bool) -> None:
         write_file(path, text.encode(), replace=True)
 
 
+def create_log(path: Path) -> None:
+    """Create an empty private file, unless `path` exists. Raises `OSError`."""
+    with suppress(FileExistsError):
+        create_private(path).close()
+
+
+def _make_log_private(path: Path) -> None:
+    """Close a log and its rotated copies to other users. Releases up to 0.6.0 left them open."""
+    for file in path, *(Path(f"{path}.{number + 1}") for number in range(LOG_FILES_KEPT)):
+        with suppress(OSError):  # It may belong to another user.
+            if file.is_file() and not is_link(file):
+                make_private(file)
+
+
 class CollapsingHandler(logging.Handler):
     """Collapses repeated messages, so that peers cannot flood a log.
 
@@ -255,6 +269,7 @@ class _LogFile(CollapsingHandler, RotatingFileHandler):
         path = Path(self.baseFilename)
         with suppress(OSError):
             _drop_torn_line(path)
+        create_log(path)
         return path.open("a", encoding="utf-8", newline="\n")
 
     @override
@@ -263,6 +278,7 @@ class _LogFile(CollapsingHandler, RotatingFileHandler):
         try:
             super().rotate(source, dest)
         except PermissionError:
+            create_log(Path(dest))
             shutil.copyfile(source, dest)
             os.truncate(source, 0)
 
@@ -290,6 +306,7 @@ def logging_to(
         OperatorError: The log file cannot be opened for writing.
     """
     path = data_dir / name
+    _make_log_private(path)
     if is_stderr_a_log() and _is_standard_error(path):  # Each line would be written twice.
         yield
         return
@@ -372,6 +389,8 @@ def app_log(data_dir: Path) -> Iterator[None]:
     """
     make_directory(data_dir)
     require_regular(path := data_dir.absolute() / APP_LOG_FILE)
+    if is_present(DataDir(data_dir).identity):  # Otherwise, a file of that name is not a node's.
+        _make_log_private(data_dir / LOG_FILE)
     with logging_to(data_dir, logging.WARNING, name=APP_LOG_FILE):
         try:
             yield
