@@ -109,7 +109,8 @@ def public_options[R](command: Callable[..., R]) -> Callable[..., R]:
     )  # fmt: skip
     @click.option(
         "--trusted-proxy", "proxies", type=parse_proxy, multiple=True, metavar="IP[/BITS]",
-        help="Where that proxy connects from, if not from loopback; repeatable.",
+        help="Where that proxy connects from, if not from loopback; repeatable. Without it, "
+        "--unattended with --public-url serves phones only on loopback.",
     )  # fmt: skip
     @wraps(command)
     def with_public(

@@ -31,7 +31,9 @@ LOCATION_CHARS_MAX = 100
 _SHOWN_LOCATION = re.compile(rf"[\w:/.%~\[\]-]{{1,{LOCATION_CHARS_MAX}}}", re.ASCII)
 
 
-async def check_public_url(proxy: ReverseProxy, port: int) -> DiagnosticResult:
+async def check_public_url(
+    proxy: ReverseProxy, port: int, *, is_loopback_only: bool
+) -> DiagnosticResult:
     """Return one sentence on whether the public address leads to the guest server at `port`.
 
     Any node of a cluster may answer. If the proxy asks for a password, the result is neither a
@@ -50,12 +52,12 @@ async def check_public_url(proxy: ReverseProxy, port: int) -> DiagnosticResult:
             problem = _describe_proxy_fault(arrival, reply.status_code)
         else:
             needs_password = reply.status_code == HTTPStatus.UNAUTHORIZED
-            problem = explain_reply(reply, port)
+            problem = explain_reply(reply, port, is_loopback_only=is_loopback_only)
     works = None if needs_password else not problem
     return DiagnosticResult(CHECK_NAME, works, f"the address {url} {problem or 'works'}")
 
 
-def explain_reply(reply: Response, port: int) -> str:
+def explain_reply(reply: Response, port: int, *, is_loopback_only: bool = False) -> str:
     """Return what has answered in place of the guest server at `port`, and what to do."""
     point = f"point the proxy at port {port}"
     match status := reply.status_code:
@@ -80,6 +82,8 @@ def explain_reply(reply: Response, port: int) -> str:
         case HTTPStatus.BAD_GATEWAY | HTTPStatus.SERVICE_UNAVAILABLE | HTTPStatus.GATEWAY_TIMEOUT:
             answer = "has a proxy that cannot reach this table"
             advice = f"{point} of this computer, and check that no firewall is in between"
+            if is_loopback_only:
+                advice = f"{point} of 127.0.0.1, or name the proxy's address with --trusted-proxy"
         case HTTPStatus.SWITCHING_PROTOCOLS | HTTPStatus.MISDIRECTED_REQUEST:
             answer, advice = "leads to another server", point
         case _ if HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:

@@ -200,6 +200,12 @@ class GuestServer(BaseServer):
         """True while the server's port is open."""
         return bool(self._listeners)
 
+    @property
+    def _is_loopback_only(self) -> bool:
+        """True for a server whose phones all come through a proxy on the same machine."""
+        options = self._node.options
+        return bool(options.unattended and options.public.url and not options.public.proxies)
+
     def _close(self) -> None:
         for listener in self._listeners:
             listener.socket.close()
@@ -292,7 +298,9 @@ class GuestServer(BaseServer):
             return None
         from node.web.guests.public_check import check_public_url  # Slow to import.
 
-        finding = await check_public_url(self.proxy, self._port)
+        finding = await check_public_url(
+            self.proxy, self._port, is_loopback_only=self._is_loopback_only
+        )
         try:
             update_app_settings(self._node.data_dir, forgeable_url=self.proxy.forgeable_url)
         except OperatorError as error:
@@ -305,6 +313,8 @@ class GuestServer(BaseServer):
         It is that of the chosen network interface, or else of the best one. Without a network, it
         is the loopback address if a proxy serves the phones. Otherwise this raises `OperatorError`.
         """
+        if self._is_loopback_only:
+            return "127.0.0.1"
         if not (networks := local_networks()):
             if self._group.public_url:
                 return "127.0.0.1"
@@ -314,9 +324,10 @@ class GuestServer(BaseServer):
     async def _bind(self) -> None:
         """Listen on the saved port or else on a free one, which is saved.
 
-        The listeners use the wildcard address, because the computer can change networks. With
-        `--public-url`, a saved port never changes, because the proxy would not follow. An
-        unattended server never picks a port, because nobody would see which.
+        The listeners use the wildcard address, because the computer can change networks, unless the
+        server `_is_loopback_only`. With `--public-url`, a saved port never changes, because the
+        proxy would not follow. An unattended server never picks a port, because nobody would see
+        which.
         """
         saved, options = load_app_settings(self._node.data_dir), self._node.options
         fixed = saved.guest_port if options.public.url else 0
@@ -324,7 +335,10 @@ class GuestServer(BaseServer):
             fixed = options.unattended.guest_port or saved.guest_port or PORTS[0]
         if fixed:
             self._listeners = await _wait_for_port(
-                fixed, is_local=not self._group.public_url, is_server=options.unattended is not None
+                fixed,
+                is_local=not self._group.public_url,
+                is_server=options.unattended is not None,
+                is_loopback_only=self._is_loopback_only,
             )
             self._port = fixed
             update_app_settings(self._node.data_dir, guest_port=fixed)
@@ -502,20 +516,24 @@ class GuestServer(BaseServer):
         return False
 
 
-async def _listen(port: int) -> list[trio.SocketListener]:
-    """Return listeners for all addresses of this computer, or none if the port is in use."""
+async def _listen(port: int, *, is_loopback_only: bool = False) -> list[trio.SocketListener]:
+    """Return listeners for all addresses or for loopback, or none if the port is in use."""
+    listeners = []
     if is_port_free(port):
-        with suppress(OSError):  # Another program was faster.
-            return await trio.open_tcp_listeners(port)
-    return []
+        for host in ("127.0.0.1", "::1") if is_loopback_only else (None,):
+            with suppress(OSError):  # Another program was faster, or there is no IPv6.
+                listeners += await trio.open_tcp_listeners(port, host=host)
+            if not listeners:
+                break
+    return listeners
 
 
 async def _wait_for_port(
-    port: int, *, is_local: bool = False, is_server: bool = False
+    port: int, *, is_local: bool = False, is_server: bool = False, is_loopback_only: bool = False
 ) -> list[trio.SocketListener]:
     """Listen on exactly this port. Raises `OperatorError` after `PORT_WAIT_SECONDS`."""
     for _ in range(PORT_WAIT_SECONDS // ADDRESS_POLL_SECONDS):
-        if listeners := await _listen(port):
+        if listeners := await _listen(port, is_loopback_only=is_loopback_only):
             return listeners
         await trio.sleep(ADDRESS_POLL_SECONDS)
     role = "which the phones' link names" if is_local else "to which the proxy forwards"

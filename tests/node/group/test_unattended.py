@@ -25,7 +25,7 @@ from node.group.roles.lobby_host import NewTable
 from node.group.roster import Entry
 from node.lifecycle.node import Hosting, Node, NodeOptions
 from node.network.invite import Invite, parse_invite
-from node.network.public_url import PublicOptions
+from node.network.public_url import PublicOptions, parse_proxy
 from node.recording.ring_buffer import RING_DIR, RecordingRing
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.membership import EndGame
@@ -385,6 +385,23 @@ def test_reset_in_the_lobby_ends_the_invites_of_its_phones(approver: Approver) -
     approver.admission.retire_code(approver.facts)
     (request,) = approver.admission.waiting
     assert not approver.admission.approves_unasked(approver.facts, request)
+
+
+@pytest.mark.parametrize(
+    ("public", "hosts"),
+    [
+        (PUBLIC, {"127.0.0.1", "::1"}),
+        (replace(PUBLIC, proxies=(parse_proxy("10.0.0.100"),)), {"0.0.0.0", "::"}),
+    ],
+)
+async def test_public_server_listens_beyond_loopback_only_for_a_trusted_proxy(
+    tmp_path: Path, public: PublicOptions, hosts: set[str]
+) -> None:
+    async with server(tmp_path, guest_port=free_ports(1)[0], public=public) as host:
+        await host.server.open()
+        bound = {listener.socket.getsockname()[0] for listener in host.server._listeners}
+        assert hosts - {"::", "::1"} <= bound <= hosts  # This machine may have no IPv6.
+        assert public.proxies or host.server.address.value.startswith("127.0.0.1:")
 
 
 async def test_server_takes_only_its_own_port(
