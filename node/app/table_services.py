@@ -6,6 +6,7 @@ from functools import partial
 import msgspec
 import trio
 
+from node.app.listing import Listing
 from node.bots.player import Bot, agree_to_offers
 from node.bots.strategies import STRATEGIES, find_strategy, is_strategy_file
 from node.bots.strategies.moves import Strategy
@@ -79,13 +80,18 @@ def _make_strategy(rules: GameRules, name: str) -> Strategy:
 
 
 async def _advertise(table: OpenTable) -> None:
-    """Advertise the table on the LAN and over Bluetooth, until cancelled."""
+    """Advertise the table on the LAN and over Bluetooth, until cancelled.
+
+    Over Bluetooth every computer gives its name, because a newcomer may be in range of only one.
+    """
     runtime = table.runtime
     table.driver.requests.open_to_nearby()
     advertise = partial(table.driver.requests.advertisement, runtime.table.descriptor.name)
-    advertisement = runtime.bound_addresses[0], advertise
+    listen, listing = runtime.bound_addresses[0], Listing(table, advertise)
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(advertise_table, *advertisement, table.group.notices.warn_of_discovery)
+        nursery.start_soon(listing.run)
+        warn = table.group.notices.warn_of_discovery
+        nursery.start_soon(advertise_table, listen, listing.advertisement, warn)
         while runtime.mesh.local_links is not None:
-            runtime.mesh.local_links.advertise(*advertisement)  # The table may have been locked.
+            runtime.mesh.local_links.advertise(listen, advertise)  # The table may have been locked.
             await wait_for_tick(LAN_POLL_SECONDS)
