@@ -9,7 +9,7 @@ import re
 import shutil
 import tempfile
 import zipfile
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from pathlib import Path
 
 from node.errors import OperatorError
@@ -34,11 +34,19 @@ The analysis compares the recordings of a table in pairs.
 """
 RUNNING_FILE = "running.txt"
 """Marks a recording whose node was running when the bundle was made."""
+OMISSIONS_ENTRY = "left-out.txt"
+"""Tells the recipient of a bundle what it lacks."""
 _ENTRY_NAME = re.compile(rf"(|.*/)({RING_DIR}/(?:[0-9]{{8}}\.rec|{re.escape(RUNNING_FILE)}))")
 
 
-def write_bundle(path: Path, recordings: Sequence[tuple[Iterable[bytes | Gap], bool]]) -> None:
+def write_bundle(
+    path: Path,
+    recordings: Sequence[tuple[Iterable[bytes | Gap], bool]],
+    describe_omissions: Callable[[], str] = str,
+) -> None:
     """Write a new bundle file, given each recording's segments and whether its node is running.
+
+    `describe_omissions` is called after the last segment has been read.
 
     Raises:
         OperatorError: The file exists or cannot be written, or there are too many recordings.
@@ -55,6 +63,8 @@ def write_bundle(path: Path, recordings: Sequence[tuple[Iterable[bytes | Gap], b
             if is_running:
                 note = b"The node was running when this recording was copied.\n"
                 add_compressed(bundle, f"{number}/{RING_DIR}/{RUNNING_FILE}", note)
+        if omissions := describe_omissions():
+            add_compressed(bundle, OMISSIONS_ENTRY, f"{omissions}\n".encode())
 
 
 def memory_allowance(bundles: Iterable[Path]) -> int:

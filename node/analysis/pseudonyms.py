@@ -7,6 +7,7 @@ the hashes, because that would require guessing the key too.
 """
 
 import re
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from hashlib import blake2b, sha256
@@ -14,22 +15,16 @@ from typing import NamedTuple
 
 import msgspec
 from msgspec.msgpack import decode, encode
+from msgspec.structs import replace
 
 from consensus.crypto.signing import SigningKey
 from consensus.encoding import encode as encode_value
+from node.analysis.redactable import Omissions, without_unknown_messages
 from node.analysis.run_cache import RecordedRun, map_runs_cached, read_reports
 from node.analysis.sources import replay_entries
 from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
-from node.recording.entries import (
-    BARE_INPUT,
-    INPUT,
-    RUN_REPORT,
-    RUN_START,
-    Input,
-    InputKind,
-    RunStart,
-)
+from node.recording.entries import RUN_REPORT, BareInput, Entry, Input, InputKind, RunStart
 from node.recording.hash_substitution import observe_hashes, substituting_sha256
 from node.recording.notes import OMITTED, QUOTE_CHARS_MAX, Logged, decode_note
 from node.recording.ring_buffer import Gap, RingSegment
@@ -46,6 +41,8 @@ _PATH_OR_ADDRESS = re.compile(r"(?<!\S)\S*[/.:@\\]\w(?:.*[/.:@\\]\w)?\S*")
 One match extends from the first to the last word that looks like a path or address, because a path
 may contain spaces.
 """
+_RAW_DATA = re.compile(r"""\bb['"].*|[0-9a-fA-F]{16,}""", re.DOTALL)
+"""Matches a key in an error message, and everything from a literal of bytes on."""
 ERROR_CHARS_MAX = 2_000
 """The length to which an error message is cut before paths and addresses are removed from it.
 
@@ -56,9 +53,10 @@ PLAYER_RECORDS_MAX = 4 * PLAYERS_MAX
 
 There is a limit because each replacement costs a pass over the recordings.
 """
-_ERROR_INDEX = 1 + RunStart.__struct_fields__.index("error")
-"""The position of `error`, which `hashes` follows, in an encoded `RunStart`."""
-_ARGUMENTS_INDEX = 1 + Input.__struct_fields__.index("arguments")
+SEARCHED_BYTES_MIN = 5
+"""The shortest encoded name that the last check looks for. Hashes have shorter ones by chance."""
+_NO_REPORT = encode([(RUN_REPORT, b"")])
+"""A segment without information. A reader notices a gap only if some segment follows it."""
 _FIRST_EMOTICON = 0x1F600
 """First code point of the Unicode emoticons block. Each emoticon takes four bytes in UTF-8."""
 
@@ -80,8 +78,11 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
             content = content.replace(original, replacement)
         return content
 
-    def rewrite(self, runs: Sequence[RecordedRun]) -> Iterator[bytes | Gap]:
+    def rewrite(self, runs: Sequence[RecordedRun], omissions: Omissions) -> Iterator[bytes | Gap]:
         """Yield the segments of one node's runs, with players replaced by pseudonyms.
+
+        Each run must be a result of `redactable_part`. Whatever else cannot be cleaned is left out,
+        and is added to `omissions`.
 
         The runs are replayed first, to collect the hashes of the data that has the real names. The
         rewritten recording must include those hashes, because its pseudonyms hash differently and a
@@ -91,40 +92,59 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
         hashes = list(map_runs_cached(f"hashes-{fingerprint}", partial(hashes_of_run, self), runs))
         for run, run_hashes in zip(runs, hashes, strict=True):
             for part in run.parts:
-                content = part if isinstance(part, Gap) else self.rewrite_segment(part, run_hashes)
+                content = self._rewrite_part(part, run_hashes, omissions)
+                if isinstance(content, Gap):
+                    yield from (content, _NO_REPORT)
+                    break
                 if content is not None:
                     yield content
 
-    def rewrite_segment(self, segment: RingSegment, hashes: bytes) -> bytes | None:
-        """Return the content of a recording segment, with its names replaced by pseudonyms.
+    def _rewrite_part(
+        self, part: RingSegment | Gap, hashes: bytes, omissions: Omissions
+    ) -> bytes | Gap | None:
+        """Return the content of a segment with pseudonyms, or a `Gap` if a name would remain.
 
         `hashes` is the encoded list of original hashes that a replay needs once the names are
         replaced. It is stored in the segment's `RunStart` entry, if there is one.
 
         Returns None for a run report that cannot be rewritten, for example because its stall
         explanations mention players. A reader then replays the run to rebuild the report.
-
-        Raises:
-            OperatorError: The segment is malformed, so its names and paths cannot be found.
         """
-        if any(isinstance(entry, Gap) for entry in segment.read()):
-            raise OperatorError(
-                f"{segment.path.name} is damaged or from another version, so its names cannot be "
-                "replaced: use --names to keep the real names"
-            )
-        if segment.kind == RUN_REPORT:
-            return self._rewrite_reports(segment)
-        entries = decode(self.apply(segment.content()))
-        for entry in entries:
-            if entry[0] == RUN_START:
-                error = self._redact_error(entry[_ERROR_INDEX])
-                entry[_ERROR_INDEX : _ERROR_INDEX + 2] = error, decode(hashes)
-            elif entry[0] == INPUT:
-                entry[-1] = self._redact_error(entry[-1])
-            if entry[0] in {INPUT, BARE_INPUT} and entry[1] == InputKind.NOTE:
-                ((value, note),) = entry[_ARGUMENTS_INDEX]
-                entry[_ARGUMENTS_INDEX] = [(value, self._redact_note(note))]
-        return encode(entries)
+        if isinstance(part, Gap):
+            return part
+        if part.kind == RUN_REPORT:
+            return self._rewrite_reports(part)
+        entries: list[Entry | BareInput] = []
+        for entry in part.read():
+            if isinstance(entry, Gap):
+                return entry
+            error = entry.error and self._redact_error(entry.error)
+            if isinstance(entry, RunStart):
+                entries.append(replace(entry, error=error, hashes=decode(hashes)))
+            else:
+                entries.append(self._redact_input(replace(entry, error=error), omissions))
+        content = self.apply(encode(entries))
+        if any(name in content for name in self._encoded_names):
+            omissions.add(kind := "ends of runs, from a name in an unknown place")
+            return Gap("", kind)
+        return content
+
+    @cached_property
+    def _encoded_names(self) -> list[bytes]:
+        """The real names in CBOR, except those that can be in a cleaned recording by chance."""
+        encoded = map(encode_value, self.names.keys() - self.names.values())
+        return [name for name in encoded if len(name) >= SEARCHED_BYTES_MIN]
+
+    def _redact_input(self, entry: Input, omissions: Omissions) -> Input | BareInput:
+        entry = without_unknown_messages(entry, omissions)
+        if entry.kind == InputKind.NOTE:
+            ((number, note),) = entry.arguments
+            if not (redacted := self._redact_note(note)) and note:
+                omissions.add("notes of another version")
+            entry = replace(entry, arguments=((number, redacted),))
+        if entry.results or entry.overrides or entry.error:
+            return entry
+        return BareInput(entry.kind, entry.mono_ms, entry.wall_ms, entry.arguments)
 
     def _redact_note(self, data: bytes) -> bytes:
         """Remove all texts from the values of a quoted log line. A name becomes its pseudonym."""
@@ -136,9 +156,9 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
                     self._redact_value(value) if isinstance(value, str) else value
                     for value in note.values
                 )
-                return encode(msgspec.structs.replace(note, values=tuple(values)))
-            case _:
-                return data
+                return encode(replace(note, values=tuple(values)))
+            case note:  # Decoding has dropped the fields that another version may have added.
+                return encode(note)
 
     def _redact_value(self, text: str) -> str:
         """Return the pseudonyms for a name or a list of names, and `OMITTED` for any other text."""
@@ -158,20 +178,24 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
                 return None
             report.names = tuple(self.names[name] for name in report.names)
             report.halt_reason = self._redact_error(report.halt_reason)
+            faults, report.faults = report.faults, Counter()
+            for (slot, fault), count in faults.items():
+                report.faults[slot, self._redact_error(fault)] += count
             for run in report.runs:
                 run.end = run.end and self._redact_error(run.end)
         return encode([(RUN_REPORT, encode(run_reports))])
 
     def _redact_error(self, error: str) -> str:
-        """Remove paths and addresses from an error message, and replace the names in it."""
-        return self._name_pattern.sub(
-            lambda match: self.names[match[0]], _PATH_OR_ADDRESS.sub("...", error[:ERROR_CHARS_MAX])
-        )
+        """Replace the names in an error message, and remove paths, addresses and raw data."""
+        text = _RAW_DATA.sub("...", error[:ERROR_CHARS_MAX])
+        text = self._name_pattern.sub(lambda match: self.names.get(match[0], OMITTED), text)
+        return _PATH_OR_ADDRESS.sub("...", text)
 
     @cached_property
     def _name_pattern(self) -> re.Pattern[str]:
         longest_first = sorted(self.names, key=len, reverse=True)
-        return re.compile(rf"(?<!\w)(?:{'|'.join(map(re.escape, longest_first)) or '(?!)'})(?!\w)")
+        names = "|".join(map(re.escape, longest_first)) or "(?!)"
+        return re.compile(rf"(?<!\w)(?:{names})(?!\w)", re.IGNORECASE)
 
 
 def original_segments(runs: Sequence[RecordedRun]) -> Iterator[bytes | Gap]:

@@ -6,7 +6,7 @@ Exit codes: 0 no problem found, 1 problem found, 2 inconclusive, 64 usage error.
 import json
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
-from functools import cached_property, wraps
+from functools import cached_property, partial, wraps
 from itertools import product
 from pathlib import Path
 from typing import override
@@ -25,6 +25,7 @@ from node.analysis.perfetto import trace_events
 from node.analysis.periods import Period
 from node.analysis.pseudonyms import original_segments, pseudonyms_for
 from node.analysis.recording_report import report_of_recordings
+from node.analysis.redactable import Omissions, redactable_part
 from node.analysis.sources import (
     Recording,
     find_sources,
@@ -55,6 +56,7 @@ from node.views.columns import isolate_names
 EXIT_OK, EXIT_PROBLEM, EXIT_INCONCLUSIVE = 0, 1, 2
 TIME_EXAMPLES = "22:14, '2026-12-24 22:14', yesterday or -5min"
 READING = "reading the recordings"
+NAMES_HINT = "use --names to include them with the real names"
 REAL_NAMES_WARNING = "the bundle contains the players' real names and addresses"
 
 
@@ -402,16 +404,30 @@ def bundle(selection: _Selection, file: Path, *, names: bool) -> None:
     """Pack recordings into one FILE for a bug report.
 
     The file contains what the players saw at the table, with their names replaced by pseudonyms. It
-    contains no keys, passphrases, invites or future rolls.
+    contains no keys, passphrases, invites or future rolls. Parts in which names cannot be replaced,
+    such as recordings of an unknown version, are left out.
     """
     sources = [source for table in selection.require_tables() for source in table.sources]
+    omissions = Omissions()
     with showing_activity(READING):
-        nodes = [[run.recorded for run in source.runs()] for source in sources]
-        pseudonyms = None if names else pseudonyms_for([run for runs in nodes for run in runs])
-        segments = map(original_segments if pseudonyms is None else pseudonyms.rewrite, nodes)
-        are_running = (source.is_running for source in sources)
-        write_bundle(file, list(zip(segments, are_running, strict=True)))
+        nodes = [([run.recorded for run in each.runs()], each.is_running) for each in sources]
+        if names:
+            pseudonyms, rewrite = None, original_segments
+        else:
+            nodes = [
+                ([redactable_part(run, omissions) for run in runs], is_up) for runs, is_up in nodes
+            ]
+            nodes = [(runs, is_up) for runs, is_up in nodes if any(run.segments for run in runs)]
+            if not nodes:
+                raise OperatorError(f"everything would be {omissions.text}; {NAMES_HINT}")
+            pseudonyms = pseudonyms_for([run for runs, _ in nodes for run in runs])
+            rewrite = partial(pseudonyms.rewrite, omissions=omissions)
+        write_bundle(
+            file, [(rewrite(runs), is_up) for runs, is_up in nodes], lambda: omissions.text
+        )
     _print_sanitized(str(file))
+    if omissions.text:
+        click.echo(f"{omissions.text}; {NAMES_HINT}", err=True)
     if pseudonyms is None:
         click.echo(REAL_NAMES_WARNING, err=True)
     elif pseudonyms.names:

@@ -3,6 +3,7 @@
 import json
 import re
 import shutil
+import zipfile
 from pathlib import Path
 
 import pytest
@@ -57,6 +58,11 @@ def copy_with_flipped_bit(node: Path, destination: Path, fraction: float) -> Pat
     data[int(len(data) * fraction)] ^= 1
     path.write_bytes(data)
     return destination
+
+
+def content_of(bundle: Path) -> bytes:
+    with zipfile.ZipFile(bundle) as archive:
+        return b"".join(map(archive.read, archive.namelist()))
 
 
 class LogCommand:

@@ -14,6 +14,7 @@ from msgspec.msgpack import encode
 from msgspec.structs import replace
 
 from consensus.encoding import decode_as, encode as encode_record
+from node import __version__
 from node.analysis import run_cache
 from node.analysis.bundle import write_bundle
 from node.analysis.divergence import signed_text
@@ -239,7 +240,7 @@ def test_error_message_has_no_terminal_escapes_from_a_recording(
 
 
 def test_bundle_omits_a_report_from_another_version(log: LogCommand, tmp_path: Path) -> None:
-    segments = [start_segment("0.0"), encode([(RUN_REPORT, encode([["other", "fields"]]))])]
+    segments = [start_segment(__version__), encode([(RUN_REPORT, encode([["other", "fields"]]))])]
     assert log("bundle", tmp_path / "new.zip", bundle_of(segments, tmp_path))[0] == 0
 
 
@@ -270,9 +271,9 @@ def test_tiny_runs_do_not_fill_the_cache(cache_dir: Path, log: LogCommand, tmp_p
 def test_bundle_refuses_to_replace_thousands_of_names(log: LogCommand, tmp_path: Path) -> None:
     numbers = range(PLAYER_RECORDS_MAX + 1)
     members = b"".join(b"\x58\x20%032d\x63ann\x83\x58\x20" % number for number in numbers)
-    segment = start_segment("0.0", (BARE_INPUT, 2, 1, 1_000, ((0, members),)))
+    segment = start_segment(__version__, (BARE_INPUT, 2, 1, 1_000, ((0, members),)))
     code, text = log("bundle", tmp_path / "new.zip", bundle_of([segment], tmp_path))
-    assert (code, "use --names" in text) == (2, True)
+    assert (code, "the limit for pseudonyms" in text) == (2, True)
 
 
 def test_text_from_a_recording_cannot_add_a_line_to_the_summary(

@@ -2,7 +2,6 @@
 
 import os
 import re
-import zipfile
 from pathlib import Path
 from shutil import rmtree
 
@@ -24,6 +23,7 @@ from node.replica.names import name_key
 from tests.node.analysis.recordings import (
     HEALTHY_SCENARIO,
     LogCommand,
+    content_of,
     copy_with_flipped_bit,
     pseudonymized,
     record_scenario,
@@ -32,11 +32,6 @@ from tests.node.analysis.recordings import (
 JOIN_SCENARIO = HEALTHY_SCENARIO.replace("count = 4\n", "count = 4\nnewcomers = 1\n") + (
     '[[fault]]\nkind = "join"\nat = "2s"\n'
 )
-
-
-def content_of(bundle: Path) -> bytes:
-    with zipfile.ZipFile(bundle) as archive:
-        return b"".join(map(archive.read, archive.namelist()))
 
 
 @pytest.fixture(scope="module")
@@ -101,11 +96,12 @@ def test_gap_in_a_recording_is_still_reported_from_its_bundle(
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_names_are_replaced_even_if_the_start_of_the_recording_is_corrupt(
+def test_recording_with_a_corrupt_start_is_left_out(
     faulty_table: Path, log: LogCommand, tmp_path: Path
 ) -> None:
     damaged = copy_with_flipped_bit(faulty_table / "node-0", tmp_path / "node", 0.0005)
-    assert log("bundle", tmp_path / "bundle.zip", damaged)[0] == 0
+    code, output = log("bundle", tmp_path / "bundle.zip", damaged, faulty_table / "node-1")
+    assert (code, "runs whose start is missing" in output) == (0, True)
     assert b"player" not in content_of(tmp_path / "bundle.zip")
 
 
