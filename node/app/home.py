@@ -39,7 +39,13 @@ from node.network.mdns import DiscoveredTable
 from node.recording.log_setup import log_failure
 from node.replica.names import TABLE_MARK, name_key, table_nickname
 from node.results.standings import PlayerStanding, group_standings, standings, winners
-from node.results.stored_games import StoredGame, find_group, hides_address, previous_params
+from node.results.stored_games import (
+    StoredGame,
+    find_group,
+    hides_address,
+    previous_params,
+    relay_only_choice,
+)
 from node.results.summary import Status
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
@@ -282,11 +288,15 @@ class Home(OwnerPage):
 
         With the id of a `group`, it is filled in with the rules of that group's last game.
         """
-        form, is_on = table_form(), False
-        if group and (last := previous_params(find_group(self._games, group), self._node.results)):
+        form, is_on, options = table_form(), False, self._node.options.internet
+        game = find_group(self._games, group) if group else None
+        if game and (last := previous_params(game, self._node.results)):
             form = replace(form, defaults=request_for(last))
         try:
-            saved = self._node.options.internet.over(self._config().internet)
+            config = self._config().internet
+            if game and relay_only_choice(self._data_dir, game.group, options, config):
+                options = replace(options, relay_only=True)
+            saved = options.over(config)
             is_on = bool(saved.enabled)
             internet = choose_internet(InternetOptions(enabled=True), saved, is_new_table=True)
             notice = internet_notice(internet, is_host=True)
@@ -339,13 +349,8 @@ class Home(OwnerPage):
         try:
             invite = self._nearby.invite(nearby) if nearby else _parse_link(link)
         except OtherRulesError as error:
-            is_hidden = hides_address(
-                self._data_dir,
-                self._games,
-                error.invite.group,
-                options=self._node.options.internet,
-                saved=config.internet,
-            )
+            group, options = error.invite.group, self._node.options.internet
+            is_hidden = hides_address(self._data_dir, group, options, config.internet)
             self._leave_home(
                 partial(_refuse_version, config.nickname, error, is_hidden=is_hidden), ""
             )

@@ -367,7 +367,7 @@ def join(
             target = _choose_table(invite, None if new_game else current, config, options.node)
         except OtherRulesError as error:
             group = error.invite.group
-            if not hides_address(data_dir, games, group, options.node.internet, config.internet):
+            if not hides_address(data_dir, group, options.node.internet, config.internet):
                 trio.run(report_version, config.nickname, error.invite)
             raise
 

@@ -21,6 +21,7 @@ from typing import TypeAlias
 
 import msgspec
 import trio
+from msgspec.structs import replace
 
 from node import system
 from node.errors import (
@@ -51,12 +52,19 @@ from node.recording.quotes import LogQuotes
 from node.replica.genesis import NONCE_BYTES
 from node.results.result_store import ResultStore
 from node.results.served_games import enter_game
-from node.results.stored_games import StoredGame, delete_empty_games, delete_files, list_games
+from node.results.stored_games import (
+    StoredGame,
+    delete_empty_games,
+    delete_files,
+    list_games,
+    migrate_relay_only,
+    relay_only_choice,
+)
 from node.results.stored_reports import StoredReports
 from node.runtime.events import EventDispatcher, StageChanged
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
-from node.storage.files import LOCK_FILE, exists, lock_data_dir
+from node.storage.files import LOCK_FILE, exists, is_present, lock_data_dir
 from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import (
@@ -66,6 +74,7 @@ from node.storage.player import (
     replace_player,
     unlock_keys,
 )
+from node.storage.relay_only import forget_direct, save_relay_only
 from node.storage.stored_lobby import delete_lobby, load_lobby
 from node.storage.table_file import Table
 from node.storage.version_mark import write_mark
@@ -213,6 +222,7 @@ class Node:
         with lock_data_dir(self.data_dir.root) as lock, self._quotes.collecting():
             try:
                 write_mark(self.data_dir)
+                migrate_relay_only(self.data_dir)
                 if self.options.has_home and exists(self.data_dir.setting_aside):
                     self.replace_player()
                 async with self.adapter.running(), trio.open_nursery() as nursery:
@@ -253,7 +263,9 @@ class Node:
             return table
 
         group_id = stored.group if stored else plan.group or os.urandom(NONCE_BYTES)
-        self._begin(config, group_id, find_table, Joining())
+        has_relays = bool(stored and stored.internet) or self._has_relays(plan.previous)
+        internet = self._internet_for(group_id, config, plan.internet, has_relays=has_relays)
+        self._begin(config, group_id, internet, find_table, Joining())
 
     def _forget_lobby(self, *, playing_with: bytes = b"", only_of: bytes = b"") -> None:
         """Delete the stored lobby, and with it a group that has never had a table.
@@ -284,7 +296,9 @@ class Node:
                     group, invite, lambda lobby, text: self._enter(Joining(lobby, text))
                 )
 
-        self._begin(config, invite.group, find_table, Joining())
+        # `join_table` explains why a hidden player cannot follow an invite without a relay.
+        internet = self._internet_for(invite.group, config, has_relays=True)
+        self._begin(config, invite.group, internet, find_table, Joining())
 
     def resume(self, config: Config, table: Table) -> None:
         """Play at a stored table."""
@@ -293,7 +307,40 @@ class Node:
             make_current(self.data_dir, table)
             return table
 
-        self._begin(config, table.descriptor.group, find_table, Starting())
+        group_id, has_relays = table.descriptor.group, self._has_relays(table.chain_id)
+        internet = self._internet_for(group_id, config, has_relays=has_relays)
+        self._begin(config, group_id, internet, find_table, Starting())
+
+    def _has_relays(self, chain_id: bytes) -> bool:
+        return bool(chain_id) and is_present(self.data_dir.table_dir(chain_id).internet)
+
+    def _internet_for(
+        self,
+        group_id: bytes,
+        config: Config,
+        request: InternetOptions = NO_OPTIONS,
+        *,
+        has_relays: bool,
+    ) -> InternetOptions:
+        """Return the options for playing with a group, including its stored `relay_only`.
+
+        `request` may turn internet play on or off. `has_relays` says whether the table's relays are
+        known. If they are not, a stored choice does not turn to the built-in ones by itself.
+
+        Raises:
+            OperatorError: The stored choice cannot be read, or it needs internet play.
+        """
+        options = self.options.internet
+        choice = relay_only_choice(self.data_dir, group_id, options, config.internet)
+        if choice and not options.relay_only:
+            is_enabled = request.over(options).over(config.internet).enabled
+            if not (has_relays if is_enabled is None else is_enabled):
+                raise OperatorError(
+                    "you hide your IP address from this group, so you can play with it only over "
+                    "the internet",
+                    hint="add --internet or --relay, or show your address with --direct",
+                )
+        return replace(options, relay_only=choice)
 
     def go_home(self) -> None:
         """Close the lobby or the table, if there is one. The player keeps their seat.
@@ -317,6 +364,7 @@ class Node:
         self,
         config: Config,
         group_id: bytes,
+        internet: InternetOptions,
         find_table: Callable[[OpenGroup], Awaitable[Table | None]],
         stage: Stage,
     ) -> None:
@@ -324,10 +372,12 @@ class Node:
         self.create_keys(config)
         require_no_links(self.data_dir)
         require_not_exported(self.data_dir)
+        if internet.relay_only is not None:
+            save_relay_only(self.data_dir, group_id, is_hidden=internet.relay_only)
         options = self.options
         player = LocalPlayer(
             data_dir=self.data_dir, keys=self.keys, config=config, votes=options.votes,
-            approves=options.approves, confirms=options.confirms, internet=options.internet,
+            approves=options.approves, confirms=options.confirms, internet=internet,
             adapter=self.adapter if self.uses_bluetooth.value else None, json_log=options.json_log,
             seats_per_address=options.seats_per_address, public_url=options.public.url,
             unattended=options.unattended, log_level=options.log_level, has_home=options.has_home,
@@ -437,6 +487,7 @@ class Node:
         async with open_table(
             group, table, self._quotes, takes_seat=takes_seat, make_runtime=self._make_runtime
         ) as opened:
+            save_relay_only(self.data_dir, group.id, is_hidden=group.is_hidden)
             if (internet := opened.runtime.mesh.internet) is not None:
                 self.notices.tell_once(internet.notice)
             self.notices.tell(f"{table.descriptor.name}: at the table")
@@ -522,6 +573,8 @@ class Node:
     def delete_group(self, tables: Sequence[StoredGame], *, force: bool) -> None:
         """Delete a group's tables as `delete` does, and then its results, local notes and roster.
 
+        A choice to hide the IP address from the group stays.
+
         Raises:
             OperatorError: As for `delete`.
         """
@@ -534,6 +587,7 @@ class Node:
         for path in self.data_dir.addresses(group), self.data_dir.cluster(group):
             with trying_to(f"delete {path}"):
                 path.unlink(missing_ok=True)
+        forget_direct(self.data_dir, group)
         self.results.delete_group(group)
 
     @property

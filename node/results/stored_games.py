@@ -23,14 +23,17 @@ from node.runtime.saved_statistics import read_history
 from node.storage.config import (
     TABLE_FILES,
     DataDir,
+    TableDir,
     load_internet,
     require_no_links,
     require_not_exported,
 )
-from node.storage.files import LOCK_FILE, exists, is_present, lock_data_dir
+from node.storage.files import LOCK_FILE, exists, is_present, list_directory, lock_data_dir
 from node.storage.internet import InternetOptions
 from node.storage.journal import open_for_reading
+from node.storage.relay_only import load_relay_only, save_relay_only
 from node.storage.store import STORE_FILE
+from node.storage.stored_lobby import load_lobby
 from node.storage.table_file import OtherVersionError, Table, load_table, params_of
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.texts import Text
@@ -184,23 +187,75 @@ def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
     return max(reversed(known), key=lambda game: (game.is_current, not game.is_left), default=None)
 
 
-def hides_address(
-    data_dir: DataDir,
-    games: Iterable[StoredGame],
-    group: bytes,
-    options: InternetOptions,
-    saved: InternetOptions,
-) -> bool:
-    """Return True if the player is relay-only when following an invite to a group (PROTOCOL 15.2).
+def relay_only_choice(
+    data_dir: DataDir, group: bytes, options: InternetOptions, saved: InternetOptions
+) -> bool | None:
+    """Return whether the player hides their IP address from a group (PROTOCOL 15.2).
 
-    The command line (`options`) overrides the configuration file (`saved`) and the group's last
-    table. Raises `OperatorError` if the answer depends on a table that cannot be read.
+    The command line (`options`) overrides the stored choice. The result is None if the player has
+    never chosen, or if the configuration file (`saved`) hides the address only in internet play.
+
+    Raises:
+        OperatorError: The answer depends on a directory that cannot be read.
     """
-    if options.relay_only is not None or saved.relay_only:
-        return bool(options.over(saved).relay_only)
-    last = latest_game(game for game in games if game.group == group)
-    known = None if last is None else load_internet(data_dir.table_dir(last.chain_id))
-    return bool(known and known.relay_only)
+    if options.relay_only is not None:
+        return options.relay_only
+    if (choice := load_relay_only(data_dir, group)) is None:
+        old = _old_choices(data_dir).get(group)
+        if isinstance(old, OperatorError):
+            raise old
+        choice = old
+    return None if saved.relay_only and not choice else choice
+
+
+def hides_address(
+    data_dir: DataDir, group: bytes, options: InternetOptions, saved: InternetOptions
+) -> bool:
+    """Like `relay_only_choice`, for following an invite, which the configuration also covers."""
+    choice = relay_only_choice(data_dir, group, options, saved)
+    return bool(saved.relay_only) if choice is None else choice
+
+
+def migrate_relay_only(data_dir: DataDir) -> None:
+    """Store for each group the choice that version 0.6.0 kept only with its tables and its lobby.
+
+    Call this before deleting any of those. Raises `OperatorError`.
+    """
+    for group, choice in _old_choices(data_dir).items():
+        if isinstance(choice, bool) and load_relay_only(data_dir, group) is None:
+            save_relay_only(data_dir, group, is_hidden=choice)
+
+
+def _old_choices(data_dir: DataDir) -> dict[bytes, bool | OperatorError]:
+    """Return whether each group's latest settings hide the address, or why that is unknown.
+
+    The result may omit a group that has never hidden it.
+    """
+    tables = {
+        path.name: _old_choice(TableDir(path)) for path in list_directory(data_dir.tables_root)
+    }
+    choices: dict[bytes, bool | OperatorError] = {}
+    if any(tables.values()):  # Otherwise the results need not be loaded.
+        games = list_games(data_dir, ResultStore(data_dir.results, b""))
+        for game in sorted(games, key=lambda game: (game.is_current, not game.is_left)):
+            if game.group and (choice := tables.get(game.chain_id.hex())) is not None:
+                choices[game.group] = choice
+    with suppress(OperatorError):  # An unreadable lobby is reported when it would be reopened.
+        lobby = load_lobby(data_dir)
+        if lobby and lobby.internet and (lobby.internet[0].relay_only or lobby.group in choices):
+            choices[lobby.group] = bool(lobby.internet[0].relay_only)
+    return choices
+
+
+def _old_choice(table_dir: TableDir) -> bool | OperatorError | None:
+    """Return the choice at one table, or None without internet play. A bad file counts as True."""
+    try:
+        settings = load_internet(table_dir)
+    except OperatorError as error:
+        with suppress(OperatorError):
+            return is_present(table_dir.internet) or error
+        return error
+    return None if settings is None else bool(settings.relay_only)
 
 
 def find_group(games: Sequence[StoredGame], group: str) -> StoredGame:
@@ -251,6 +306,7 @@ def delete_table(data_dir: DataDir, chain_id: bytes) -> None:
     if game is None:
         raise OperatorError(f"{data_dir.root} has no table {chain_id.hex()}")
     _check_deletable(data_dir, game)
+    migrate_relay_only(data_dir)
     delete_files(data_dir, chain_id)
 
 

@@ -64,7 +64,8 @@ class InternetSettings(Record, frozen=True):
         stun: The STUN servers, as `HOST:PORT`.
         site: The https address of the guest page, or "".
         secret: The group's rendezvous secret, from which its topic and its keys are derived.
-        relay_only: 1 if this node hides its IP address from the other members.
+        relay_only: 1 if this node hides its IP address from the other members. In a stored copy,
+            it counts only until `node.storage.relay_only` has the choice for the group.
     """
 
     relays: Servers
@@ -247,8 +248,8 @@ def read_internet(path: Path) -> InternetSettings | None:
             return None
     except OperatorError as error:
         raise OperatorError(
-            f"it is unknown whether you hide your IP address from this group ({error}): to play "
-            f"without hiding it, rename the folder {path.parent}"
+            f"it is unknown whether you hid your IP address at a table ({error}): to play without "
+            f"that table, rename the folder {path.parent}"
         ) from None
     try:
         settings = read_record(path, _TAG, SETTINGS_BYTES_MAX, InternetSettings)

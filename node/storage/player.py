@@ -24,6 +24,7 @@ from node.storage.config import (
 )
 from node.storage.files import exists, is_taken, make_directory, read_if_present, write_file
 from node.storage.keystore import Keys, create_keys, is_encrypted, load_keys
+from node.storage.relay_only import copy_hidden_groups
 
 PASSPHRASE_VARIABLE = "BITCRAPS_PASSPHRASE"  # noqa: S105  (a name, not a secret)
 NO_PASSPHRASE = (
@@ -106,8 +107,9 @@ def create_player(data_dir: DataDir, config: Config) -> Keys:
 def replace_player(data_dir: DataDir) -> Path:
     """Replace the player of a data directory with a new one, whose keys have no passphrase.
 
-    The old player's keys, tables and results are moved into a subdirectory. The settings stay.
-    The caller must hold the directory's lock, and must not be running a table.
+    The old player's keys, tables and results are moved into a subdirectory. The settings stay,
+    and so does each choice to hide the IP address. The caller must hold the directory's lock, and
+    must not be running a table.
 
     If this is interrupted, the subdirectory `DataDir.setting_aside` remains. No node may use the
     keys until another call has finished the replacement.
@@ -125,6 +127,7 @@ def replace_player(data_dir: DataDir) -> Path:
         for path in moved:
             if is_taken(source := data_dir.root / path.name) and not is_taken(path):
                 system.replace(source, path)
+        copy_hidden_groups(old, data_dir)
         if (settings := read_if_present(data_dir.config, CONFIG_BYTES_MAX)) is not None:
             write_file(old.config, settings, replace=True)
         system.sync_directory(old.root)

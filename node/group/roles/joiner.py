@@ -48,7 +48,7 @@ from node.network.interfaces import announced_addresses, reserve_port
 from node.network.invite import Invite
 from node.network.invite_dialing import dial_inviter
 from node.replica.genesis import RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
-from node.results.stored_games import hides_address, latest_game, list_games
+from node.results.stored_games import latest_game, list_games
 from node.storage import keystore
 from node.storage.config import load_internet
 from node.storage.files import exists
@@ -486,13 +486,9 @@ async def report_version(nickname: str, invite: Invite) -> None:
 def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | None:
     """Return the internet settings with which to follow an invite, or None without internet play.
 
-    A player who hid their address at the group's last table keeps hiding it. Raises `OperatorError`
-    if the settings rule out reaching the host.
+    Raises `OperatorError` if the settings rule out reaching the host.
     """
     player, saved = group.player, group.player.config.internet
-    games = list_games(player.data_dir, group.results)
-    if hides_address(player.data_dir, games, group.id, player.internet, saved):
-        saved = replace(saved, relay_only=True)
     options = player.internet.over(saved)
     if options.relay_only and not invite.relays:
         raise OperatorError(Text("invite_reveals_address"), hint="or add --direct")

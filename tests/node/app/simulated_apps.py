@@ -66,12 +66,13 @@ class SimulatedApp:
         port: The port of its links, which identifies its host to `on_host_of`.
         address: Where its page is served on that host.
         token: The secret in the page's link.
+        internet: The options with which `start` starts it.
         node: Its node, which `start` replaces.
         home: What answers the requests of its page, which `start` replaces too.
     """
 
     def __init__(self, root: Path, nursery: trio.Nursery, internet: InternetOptions) -> None:
-        self.data_dir, self._nursery, self._internet = DataDir(root), nursery, internet
+        self.data_dir, self._nursery, self.internet = DataDir(root), nursery, internet
         host, self.port = free_address()
         write_config(self.data_dir, root.name, f"{host}:0")
         update_app_settings(self.data_dir, guest_port=free_ports(1)[0])
@@ -92,7 +93,7 @@ class SimulatedApp:
                     await trio.sleep_forever()
             self._stopped.set()
 
-        self.node = Node(self.data_dir, NodeOptions(has_home=True, internet=self._internet))
+        self.node = Node(self.data_dir, NodeOptions(has_home=True, internet=self.internet))
         self._scope, self._stopped = trio.CancelScope(), trio.Event()
         with on_host_of(self.port):
             link = urlsplit(await self._nursery.start(run))

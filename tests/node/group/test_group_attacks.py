@@ -21,8 +21,8 @@ from node.network.address_book import AddressEntry, genesis_entries
 from node.network.frames import ServiceFrame
 from node.network.invite import parse_invite
 from node.results.stored_games import delete_files, list_games
-from node.storage.internet import InternetSettings, write_internet
 from node.storage.keystore import Keys, credentials_of
+from node.storage.relay_only import save_relay_only
 from node.storage.table_file import Table, member_of
 from tests.english import english
 from tests.node.group.groups import (
@@ -225,10 +225,9 @@ async def test_applicants_learn_no_addresses_of_others_and_nothing_from_the_rost
 async def test_relay_only_player_who_pastes_the_link_again_stays_hidden(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, bob = await group.table("Ann", "Bob")
-        table_dir = bob.data_dir.table_dir(table_of(bob).runtime.table.chain_id)
+        group_id = table_of(bob).group.id
         await bob.go_home()
-        hidden = InternetSettings(("ws://127.0.0.1:1",), (), "", bytes(16), relay_only=1)
-        write_internet(table_dir.internet, hidden)
+        save_relay_only(bob.data_dir, group_id, is_hidden=True)
         bob.join(await ann.link())
         await until(lambda: bob.node.table is not None or isinstance(bob.node.stage.value, AtHome))
         assert bob.node.table is None

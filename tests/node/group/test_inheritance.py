@@ -1,5 +1,6 @@
 """What a group's next game takes from a table that is unreadable or has other rules."""
 
+import re
 import socket
 from pathlib import Path
 
@@ -7,6 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from netsim.cluster.genesis import build_signed_table
+from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
 from node.group.roles.lobby_host import NewTable
 from node.group.stored_tables import store_new_table
@@ -17,7 +19,7 @@ from node.results.result_store import ResultStore, Source
 from node.results.stored_games import list_games, previous_params
 from node.settings.new_table import request_for
 from node.storage.config import DataDir
-from node.storage.internet import InternetOptions, InternetSettings
+from node.storage.internet import InternetSettings
 from node.storage.keystore import load_keys
 from node.storage.player import create_player
 from tests.node.group.groups import party
@@ -34,13 +36,16 @@ async def test_unreadable_table_is_not_taken_as_consent_to_show_the_address(tmp_
         await anna.go_home()
         (game,) = list_games(anna.data_dir, anna.node.results)
         (root := anna.data_dir.require_current().root).rename(tmp_path / "moved")
+        (marker,) = anna.data_dir.results.glob("*.direct")
+        marker.unlink()  # Version 0.6.0 wrote none.
         root.touch()  # Unlike a mode, this also stops the superuser.
         plan = NewTable(name="Friday", params=PARAMS, group=game.group, previous=game.chain_id)
-        anna.node.join(anna.config, Invite(game.group, bytes(32), b"", (f"{HOST}:1",)))
-        assert f"rename the folder {root}" in await anna.error()
-        anna.node.host(anna.config, plan)
-        assert f"rename the folder {root}" in await anna.error()
-        assert await anna.host(replace(plan, internet=InternetOptions(enabled=False)))
+        with pytest.raises(OperatorError, match=re.escape(f"rename the folder {root}")):
+            anna.node.join(anna.config, Invite(game.group, bytes(32), b"", (f"{HOST}:1",)))
+        with pytest.raises(OperatorError, match=re.escape(f"rename the folder {root}")):
+            anna.node.host(anna.config, plan)
+        root.rename(tmp_path / "renamed")
+        assert await anna.host(plan)
 
 
 @pytest.mark.process
