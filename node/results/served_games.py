@@ -17,6 +17,7 @@ from node.errors import OperatorError, trying_to
 from node.recording.ring_buffer import RING_DIR
 from node.results.people import ServedGame
 from node.results.result_store import ResultStore
+from node.results.stored_games import current_game
 from node.runtime.saved_statistics import STATISTICS_FILE
 from node.storage.config import DataDir
 from node.storage.files import is_present, lock_data_dir, remove_unfinished_files
@@ -28,7 +29,7 @@ from node.storage.watermark import SigningWatermark
 log = logging.getLogger(__name__)
 
 ROOM_BYTES_MIN = 16 << 20
-"""With less free disk space, a server deletes games that it would otherwise keep.
+"""With less free disk space, a server deletes old games that it would otherwise keep.
 
 A table needs about a third of it to start, for its write-ahead logs.
 """
@@ -53,17 +54,18 @@ def enter_game(data_dir: DataDir, results: ResultStore, table: Table, *, kept: i
     if entry is None and not (has_database or results.all()):
         entry = ServedGame(group, game)
     older = [other for other in results.labels.served if other != entry]
-    _delete_oldest(data_dir, results, older, kept=kept if entry is None else kept - 1)
+    playable = [other for other in _last_of_each_group(results) if other.group != group]
+    _delete_oldest(data_dir, results, older, playable, kept=kept if entry is None else kept - 1)
     if entry is not None:
         tables = tuple(dict.fromkeys((*entry.tables, table.chain_id)))
         results.mark_served(replace(entry, tables=tables))
 
 
 def make_room(data_dir: DataDir) -> None:
-    """If the disk is full, delete as much of a server's games as it takes for the server to start.
+    """If the disk is nearly full, delete what a server can spare until there is room.
 
-    The older games go first, then the current table's recording, and then its database. The node
-    treats that like any loss of its votes (PROTOCOL 9.2).
+    The older games go first, and then the current table's recording. Its database goes only if the
+    game has ended. The node treats that like any loss of its votes (PROTOCOL 9.2).
 
     Raises:
         OperatorError: A node is running in the directory, or a file cannot be deleted.
@@ -76,12 +78,12 @@ def make_room(data_dir: DataDir) -> None:
         chain_id = b"" if current is None else bytes.fromhex(current.root.name)
         older = [entry for entry in results.labels.served if chain_id not in entry.tables]
         is_served = len(older) < len(results.labels.served)
-        _delete_oldest(data_dir, results, older, kept=len(older))
+        _delete_oldest(data_dir, results, older, _last_of_each_group(results), kept=len(older))
         if current is None or not is_served:
             return
         if _lacks_room(data_dir):
             shutil.rmtree(current.root / RING_DIR, ignore_errors=True)
-        if _lacks_room(data_dir):
+        if _lacks_room(data_dir) and (game := current_game(data_dir)) and game.has_ended:
             log.warning("game dropped table=%s reason=the disk is full", chain_id[:4].hex())
             SigningWatermark(current.root, chain_id).retire()
             # SQLite needs its working files for as long as the database exists.
@@ -96,13 +98,26 @@ def _lacks_room(data_dir: DataDir) -> bool:
         return shutil.disk_usage(data_dir.root).free < ROOM_BYTES_MIN
 
 
+def _last_of_each_group(results: ResultStore) -> list[ServedGame]:
+    """Return the games that a server may resume, even if none of their tables is current."""
+    return [*{entry.group: entry for entry in results.labels.served}.values()]
+
+
 def _delete_oldest(
-    data_dir: DataDir, results: ResultStore, games: Collection[ServedGame], *, kept: int
+    data_dir: DataDir,
+    results: ResultStore,
+    games: Collection[ServedGame],
+    playable: Collection[ServedGame],
+    *,
+    kept: int,
 ) -> None:
-    """Delete the first of `games` until at most `kept` are left, and the disk has room."""
+    """Delete the first of `games` until at most `kept` are left, and the disk has room.
+
+    A game in `playable` is never deleted for lack of room.
+    """
     for index, entry in enumerate(games):
-        if len(games) - index <= kept and not _lacks_room(data_dir):
-            return
+        if len(games) - index <= kept and (entry in playable or not _lacks_room(data_dir)):
+            continue
         try:
             for chain_id in entry.tables:
                 _delete_table(data_dir, chain_id)

@@ -90,20 +90,20 @@ async def test_chosen_group_keeps_its_name(computers: Computers) -> None:
     assert (await visit(computers, "Club", code, 2))["table"] == "Friday"
 
 
-async def test_server_whose_disk_was_full_drops_its_games_and_serves_the_same_link(
+async def test_server_whose_disk_was_full_drops_its_old_games_and_plays_on(
     computers: Computers, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     code, data_dir = await serve(computers, *SHORT_MATCH), computers.data_dir("Club")
     as_visitor = partial(visit, computers, "Club", code)
     await as_visitor(1, finishes=True)
-    stuck = await as_visitor(2)
+    running = await as_visitor(2)
     await computers.stop("Club")
     with monkeypatch.context() as patch:
         patch.setattr("node.results.served_games.ROOM_BYTES_MIN", 1 << 62)
         make_room(data_dir)
-    assert data_dir.table_ids() == [bytes.fromhex(stuck["chain"])]
+    assert data_dir.table_ids() == [bytes.fromhex(running["chain"])]
     assert await serve(computers, *SHORT_MATCH) == code
-    assert (await as_visitor(3, finishes=True))["chain"] != stuck["chain"]
+    assert (await as_visitor(3, finishes=True))["chain"] == running["chain"]
     report = await computers.call("Club", GetStandings())
     assert [player.name for player in report.history.players] == ["Guest 3"]
 

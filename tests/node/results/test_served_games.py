@@ -22,7 +22,7 @@ from node.results.report import build_report
 from node.results.result_store import LABELS_FILE, ResultStore, Source
 from node.results.served_games import ROOM_BYTES_MIN, enter_game, make_room
 from node.results.stored_games import list_games
-from node.results.summary import Result
+from node.results.summary import Result, Status
 from node.storage.config import DataDir
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
@@ -36,20 +36,20 @@ KEYS, GROUP, PART_BYTES = Keys(bytes(32)), bytes(16), 100_000
 ME, PEER = key_of("Server"), key_of("Second")
 
 
-def table_named(name: str, continues: Table | None = None) -> Table:
+def table_named(name: str, continues: Table | None = None, group: bytes = GROUP) -> Table:
     table = build_signed_table([KEYS], name=name, nonce=digest("test", name.encode())[:16])
-    descriptor = replace(table.descriptor, group=GROUP)
+    descriptor = replace(table.descriptor, group=group)
     if continues is not None:
         origin = Origin(continues.chain_id, 1, bytes(32), ())
         descriptor = replace(descriptor, continues=continues.chain_id, origins=(origin,))
     return Table(descriptor, (sign_accept(KEYS, descriptor),), ((),))
 
 
-def result_at(table: Table) -> Result:
+def result_at(table: Table, status: Status = Status.OPEN) -> Result:
     """Return a result whose one visitor is named after the table."""
     name, continues = table.descriptor.name, table.descriptor.continues
-    result = result_of(name, {"Server": 0, name: 5}, guests=(name,), group=GROUP)
-    summary = replace(result.summary, chain_id=table.chain_id, continues=continues)
+    result = result_of(name, {"Server": 0, name: 5}, guests=(name,), group=table.descriptor.group)
+    summary = replace(result.summary, chain_id=table.chain_id, continues=continues, status=status)
     return replace(result, summary=summary)
 
 
@@ -63,7 +63,9 @@ class Server:
     def restart(self) -> None:
         self.results = ResultStore(self.data_dir.results, ME, is_limited=True)
 
-    def play(self, table: Table, *, is_attended: bool = False) -> None:
+    def play(
+        self, table: Table, *, is_attended: bool = False, status: Status = Status.OPEN
+    ) -> None:
         store_new_table(self.data_dir, table)
         if is_attended:
             self.results = ResultStore(self.data_dir.results, ME)
@@ -74,7 +76,7 @@ class Server:
         (root / RING_DIR).mkdir(exist_ok=True)
         for path in root / STORE_FILE, root / RING_DIR / "00000001.rec":
             path.write_bytes(bytes(PART_BYTES))
-        self.results.add(result_at(table), Source.OWN)
+        self.results.add(result_at(table, status), Source.OWN)
         if is_attended:
             self.restart()
 
@@ -250,7 +252,7 @@ def limit_disk(patch: pytest.MonkeyPatch, root: Path, lacking_bytes: int) -> Non
         (1, (THIRD,), {STORE_FILE, RING_DIR}),
         (3, (), {STORE_FILE, RING_DIR}),
         (5, (), {STORE_FILE}),
-        (9, (), set()),
+        (9, (), {STORE_FILE}),
     ],
 )
 def test_full_disk_costs_only_as_much_of_the_servers_games_as_it_must(
@@ -269,8 +271,38 @@ def test_full_disk_costs_only_as_much_of_the_servers_games_as_it_must(
     server.assert_holds(FIRST, *older, FOURTH)
     root = server.data_dir.require_current().root
     assert {path.name for path in root.iterdir()} & {STORE_FILE, RING_DIR} == parts
-    floor = SigningWatermark(root, FOURTH.chain_id).signing_floor(newest=(0, 0))
-    assert bool(floor.view) == (STORE_FILE not in parts)
+
+
+@pytest.mark.parametrize("status", Status)
+def test_full_disk_costs_the_current_database_only_after_the_end_of_its_game(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, status: Status
+) -> None:
+    server = Server(tmp_path)
+    server.play(FIRST, status=status)
+    limit_disk(monkeypatch, tmp_path, ROOM_BYTES_MIN)
+    make_room(server.data_dir)
+    root = server.data_dir.require_current().root
+    floor = SigningWatermark(root, FIRST.chain_id).signing_floor(newest=(0, 0))
+    assert bool(floor.view) == (status == Status.ENDED) != (root / STORE_FILE).exists()
+
+
+@pytest.mark.parametrize("cause", ["no current table", "moving", "other group"])
+def test_full_disk_spares_a_running_game_whose_table_is_not_the_current_one(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, cause: str
+) -> None:
+    server = Server(tmp_path, kept=3)
+    for table in FIRST, SECOND:
+        server.play(table)
+    limit_disk(monkeypatch, tmp_path, ROOM_BYTES_MIN)
+    if cause == "no current table":
+        server.data_dir.current_marker.unlink()
+    elif cause == "moving":
+        store_new_table(server.data_dir, table_named("moved", continues=SECOND))
+    else:
+        server.play(table_named("other", group=b"g" * 16))
+    make_room(server.data_dir)
+    assert not server.data_dir.table_dir(FIRST.chain_id).root.exists()
+    assert (server.data_dir.table_dir(SECOND.chain_id).root / STORE_FILE).exists()
 
 
 def test_full_disk_costs_nothing_of_a_persons_game(
