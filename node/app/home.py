@@ -21,7 +21,6 @@ from node.clock import wall_clock_ms
 from node.control.api import Route
 from node.errors import (
     UNEXPECTED_ERROR,
-    DiskError,
     ErrorCode,
     OperatorError,
     describe_error,
@@ -94,7 +93,7 @@ class Home(OwnerPage):
         if resumes:
             try:
                 self._reopen_last()
-            except DiskError as error:
+            except OperatorError as error:
                 self._update(error=self._report(error))
 
     def _reopen_last(self) -> None:
@@ -355,9 +354,12 @@ class Home(OwnerPage):
                 partial(_refuse_version, config.nickname, error, is_hidden=is_hidden), ""
             )
             return
+        guest_group = load_app_settings(self._data_dir).guest_group
         self._node.join(config, invite)
         self._leave_home(
-            self._follow_node, Text("progress_looking"), opens_guests=self._had_guests(invite.group)
+            self._follow_node,
+            Text("progress_looking"),
+            opens_guests=self._serves_guests_again(guest_group),
         )
         self._update(internet_notice=internet_notice(invite.internet, is_host=False))
         self._remember(config.nickname)
@@ -368,13 +370,14 @@ class Home(OwnerPage):
         tables = {game.chain_id.hex(): game.unfinished_table for game in self._games}
         if (table := tables.get(game_id)) is None:
             raise OperatorError(Text("game_gone"), ErrorCode.NOT_FOUND)
+        guest_group = load_app_settings(self._data_dir).guest_group
         self._node.resume(self._config(), table)
-        had_guests = self._had_guests(table.descriptor.group)
+        had_guests = self._serves_guests_again(guest_group)
         self._leave_home(self._follow_node, Text("progress_returning"), opens_guests=had_guests)
 
-    def _had_guests(self, group: bytes) -> bool:
-        is_declined = self._node.group is not None and self._node.group.roster.declines_phones
-        return load_app_settings(self._data_dir).guest_group == group and not is_declined
+    def _serves_guests_again(self, guest_group: bytes) -> bool:
+        group = self._node.group
+        return group is not None and group.id == guest_group and not group.roster.declines_phones
 
     def delete_game(self, game_id: str, *, force: bool) -> None:
         """Delete the files of a game, but keep its result.

@@ -267,16 +267,19 @@ class Node:
         internet = self._internet_for(group_id, config, plan.internet, has_relays=has_relays)
         self._begin(config, group_id, internet, find_table, Joining())
 
-    def _forget_lobby(self, *, playing_with: bytes = b"", only_of: bytes = b"") -> None:
+    def _forget_lobby(self, *, playing_with: bytes = b"", only_of: OpenGroup | None = None) -> None:
         """Delete the stored lobby, and with it a group that has never had a table.
 
-        `playing_with` is the id of a group that is known to have one. If `only_of` is the id of a
-        group, the lobby of any other group is kept.
+        `playing_with` is the id of a group that is known to have one. With `only_of`, the lobby of
+        any other group is kept.
         """
-        try:
+        lobby = None
+        with suppress(OperatorError):  # A lobby that has ended must go even if it is unreadable.
             lobby = load_lobby(self.data_dir)
-            if only_of and (lobby is None or lobby.group != only_of):
-                return
+        is_same = only_of and lobby and lobby.group == only_of.id
+        if only_of and not (is_same or isinstance(only_of.role, LobbyHost)):
+            return
+        try:
             delete_lobby(self.data_dir)
             if lobby is not None and lobby.is_first and lobby.group != playing_with:
                 played = {game.group for game in list_games(self.data_dir, self.results)}
@@ -421,7 +424,7 @@ class Node:
                         self._delete_empty_games()  # With Home, `games` does this.
                     return
                 if not home.error:  # A failure keeps the lobby.
-                    self._forget_lobby(only_of=activity.group.id)
+                    self._forget_lobby(only_of=activity.group)
                 self.notices.clear()
                 self._enter(home)
         finally:

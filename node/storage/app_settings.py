@@ -8,11 +8,11 @@ from typing import Annotated
 import msgspec
 
 from consensus.encoding import Record, encode
-from node.errors import DiskError, OperatorError
 from node.storage.config import DataDir
-from node.storage.files import read_record, write_atomic
+from node.storage.files import read_choices, write_atomic
 
-SETTINGS_BYTES_MAX = 1024
+SETTINGS_BYTES_MAX = 64 << 10
+"""Far more than the longest settings, because a longer file would keep the app from starting."""
 _TAG = "app-settings"
 Port = Annotated[int, msgspec.Meta(ge=0, le=65_535)]
 
@@ -52,28 +52,18 @@ class AppSettings(Record, frozen=True):
 
 
 def load_app_settings(data_dir: DataDir) -> AppSettings:
-    """Return the stored settings, or the defaults if the file is missing or damaged.
+    """Return the stored settings, or the defaults if there are none.
 
-    Losing the settings does little harm: the player only has to open the app's new URL.
+    Raises `OperatorError` if the file cannot be read, because the defaults may allow more than the
+    player has chosen.
     """
-    try:
-        return _read_or_default(data_dir)
-    except DiskError:
-        return AppSettings()
-
-
-def _read_or_default(data_dir: DataDir) -> AppSettings:
-    """Like `load_app_settings`, but raise `DiskError`, so that no intact file is overwritten."""
-    try:
-        return read_record(data_dir.app_settings, _TAG, SETTINGS_BYTES_MAX, AppSettings)
-    except DiskError:
-        raise
-    except OperatorError:
-        return AppSettings()
+    remedy = "check the app's settings, such as whether phones may start a game"
+    stored = read_choices(data_dir.app_settings, _TAG, SETTINGS_BYTES_MAX, AppSettings, remedy)
+    return AppSettings() if stored is None else stored
 
 
 def update_app_settings(data_dir: DataDir, **changes: object) -> None:
     """Change fields of the stored `AppSettings`, atomically. Raises `OperatorError`."""
-    stored = _read_or_default(data_dir)
+    stored = load_app_settings(data_dir)
     if (settings := msgspec.structs.replace(stored, **changes)) != stored:
         write_atomic(data_dir.app_settings, _TAG, encode(settings), replace=True)

@@ -288,6 +288,22 @@ def read_record[T](path: Path, tag: str, bytes_max: int, schema: type[T], *, rem
         raise OperatorError(f"{path} has the format of another version of BitCraps") from None
 
 
+def read_choices[T](path: Path, tag: str, bytes_max: int, schema: type[T], remedy: str) -> T | None:
+    """Like `read_record`, for a file of the player's choices. Return None only if it is missing.
+
+    An error advises the player to delete the file and then to do `remedy`.
+    """
+    try:
+        with _reading(path):
+            if not exists(path, follow_symlinks=False):
+                return None
+        return read_record(path, tag, bytes_max, schema, remedy="its contents have changed")
+    except DiskError as error:
+        raise DiskError(f"{error}. Check the disk, and try again") from None
+    except OperatorError as error:
+        raise OperatorError(f"{error}. Delete that file, then {remedy}") from None
+
+
 def lock_data_dir(data_dir: Path, *, writes_pid: bool = True) -> IO[bytes]:
     """Lock a data directory against other nodes and lobbies, and return the lock file.
 

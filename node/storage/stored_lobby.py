@@ -13,7 +13,7 @@ from node import system
 from node.errors import DiskError, OperatorError, trying_to
 from node.replica.genesis import RULES_VERSION
 from node.storage.config import DataDir
-from node.storage.files import is_present, read_record, write_atomic
+from node.storage.files import is_present, read_choices, write_atomic
 from node.storage.internet import InternetSettings
 
 FILE_BYTES_MAX = 64 << 10
@@ -70,16 +70,12 @@ def last_table_id(data_dir: DataDir) -> str:
 
 
 def load_lobby(data_dir: DataDir) -> StoredLobby | None:
-    """Return the stored lobby, or None if its file is missing or damaged.
+    """Return the stored lobby, if there is one. Raises `OperatorError` if it cannot be read.
 
-    Raises `DiskError` if the disk fails to read it, because a new lobby would end the old invite.
+    A new lobby in its place would end the old invite, and might show a hidden IP address.
     """
-    try:
-        return read_record(data_dir.stored_lobby, _TAG, FILE_BYTES_MAX, StoredLobby)
-    except DiskError:
-        raise
-    except OperatorError:
-        return None
+    remedy = "open the table again with the settings that you want, and send its new invite"
+    return read_choices(data_dir.stored_lobby, _TAG, FILE_BYTES_MAX, StoredLobby, remedy)
 
 
 def save_lobby(data_dir: DataDir, lobby: StoredLobby) -> None:

@@ -21,6 +21,7 @@ DAMAGES: dict[str, Callable[[bytes], bytes]] = {
     "truncated": lambda data: data[: len(data) // 2],
 }
 REMEDIES = {
+    "bitcraps-app.bin": "Delete that file, then check",
     "bitcraps-version.txt": "delete that file",
     "bitcraps.toml": 'a line such as `nickname = "anna"`',
     "current.txt": "delete it",

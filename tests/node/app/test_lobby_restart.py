@@ -109,12 +109,13 @@ async def test_disk_error_at_a_restart_is_shown_and_does_not_end_the_invite(apps
     assert (await lobby_of(anna))["link"] == link
 
 
-async def test_disk_error_while_a_lobby_closes_does_not_stop_the_app(apps: Apps) -> None:
+async def test_disk_error_while_a_lobby_closes_does_not_keep_it_open(apps: Apps) -> None:
     anna = await apps.start("anna")
     await anna.open_lobby()
     with unreadable_by_disk_error(anna.data_dir.stored_lobby):
         await anna.call("app/home", {})
         await anna.wait_for_stage("home")
+    assert not anna.data_dir.stored_lobby.exists()
     assert (await anna.open_lobby())["link"]
 
 
@@ -193,14 +194,29 @@ async def test_invite_survives_a_start_at_which_the_lobby_cannot_open(apps: Apps
     assert (await lobby_of(anna))["link"] == link
 
 
-async def test_damaged_lobby_file_leads_to_home(apps: Apps) -> None:
+@pytest.mark.parametrize("length", [0, 40])
+async def test_damaged_lobby_file_is_reported_and_kept(apps: Apps, length: int) -> None:
     anna = await apps.start("anna")
     await anna.open_lobby()
     await anna.stop()
-    anna.data_dir.stored_lobby.write_bytes(bytes(100))
+    path = anna.data_dir.stored_lobby
+    path.write_bytes(damaged := path.read_bytes()[:length])
     await anna.start()
-    assert (await anna.call("app"))["stage"] == "home"
+    state = await anna.call("app")
+    assert state["stage"] == "home"
+    assert re.search(r"lobby\.bin is damaged.* Delete that file", state["error"])
+    assert path.read_bytes() == damaged
+    path.unlink()
     await start_table(anna)
+
+
+async def test_host_command_does_not_replace_a_damaged_lobby_with_one_that_shows_the_address(
+    computers: Computers,
+) -> None:
+    await read_invite(computers.start("anna", "host", "--relay", RELAY, "--relay-only"))
+    await computers.stop("anna")
+    computers.data_dir("anna").stored_lobby.write_bytes(bytes(100))
+    assert "lobby.bin is damaged" in await computers.start("anna", "host").wait(1)
 
 
 async def test_host_command_keeps_its_invite_with_other_rules(computers: Computers) -> None:
