@@ -268,6 +268,12 @@ def test_check_names_what_the_proxy_has_answered(
     assert words in explain_reply(http11.Response(status, "", headers), 7777)
 
 
+def test_server_on_loopback_tells_its_operator_how_to_admit_a_proxy_elsewhere() -> None:
+    reply = http11.Response(502, "", http11.Headers())
+    assert "--trusted-proxy" in explain_reply(reply, 7777, is_loopback_only=True)
+    assert "--trusted-proxy" not in explain_reply(reply, 7777)
+
+
 async def test_code_shows_the_table_but_no_local_address(host: GuestHost) -> None:
     local = host.server.address.value
     while not host.table.view().guest_servers:
