@@ -14,6 +14,8 @@ ROOT = Path(__file__).parents[2]
 PACKAGES = ("consensus", "transport", "node")
 LIBRARIES = ("h11.", "websockets.")
 """They match their patterns at one position, and never search with them."""
+GUARDED = {"h11._readers.header_field_re", "h11._readers.chunk_header_re"}
+"""They are quadratic in a run of blanks, so `transport.http` limits such runs."""
 METHODS = {"match", "fullmatch", "search", "sub", "subn", "split", "findall", "finditer"}
 EXAMPLES = 12
 ALPHABET = " a0A.-\t"
@@ -38,7 +40,7 @@ def pattern_uses() -> Iterator[PatternUse]:
             yield from _uses_in(".".join(path.relative_to(ROOT).with_suffix("").parts), source)
     for module in sorted(name for name in sys.modules if name.startswith(LIBRARIES)):
         for name, value in vars(sys.modules[module]).items():
-            if isinstance(value, re.Pattern):
+            if isinstance(value, re.Pattern) and f"{module}.{name}" not in GUARDED:
                 yield PatternUse(f"{module}.{name}", value, "fullmatch")
 
 

@@ -20,7 +20,7 @@ from transport.base import Address, Counters, LinkClosed, LinkFault, LinkRefused
 from transport.endpoint import HALF_OPEN_PER_NETWORK_MAX, LinkListener, dial, dial_first
 from transport.framing import join_frames
 from transport.link import Link
-from transport.stream_carrier import StreamCarrier
+from transport.stream_carrier import StreamCarrier, system_socket
 
 
 @pytest.fixture(autouse=True)
@@ -525,6 +525,18 @@ async def test_send_nowait_on_a_closed_link_returns_false_and_the_next_send_rais
         with pytest.raises(LinkClosed) as error:
             await link.send([])
         assert error.value.fault == LinkFault.LOCAL
+
+
+async def test_borrowed_socket_neither_closes_nor_outlives_its_stream():
+    near, far = map(trio.SocketStream, trio.socket.socketpair())
+    async with near, far:
+        system_socket(near).send(b"a")
+        borrowed = system_socket(near)
+        borrowed.send(b"b")
+        assert await far.receive_some(1) + await far.receive_some(1) == b"ab"
+    successor, its_peer = socket.socketpair()  # They usually get the same descriptors.
+    with successor, its_peer, pytest.raises(OSError, match="closed"):
+        borrowed.send(b"c")
 
 
 async def test_connection_loss_during_send_nowait_is_raised_by_the_next_send() -> None:

@@ -24,6 +24,10 @@ class DeadSocket(trio.socket.SocketType):
     sent_at = math.inf
 
     @override
+    def fileno(self) -> int:
+        return -1
+
+    @override
     def setsockopt(self, *_: Any, **__: Any) -> None:
         pass
 
