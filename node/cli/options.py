@@ -27,6 +27,7 @@ from node.storage.player import NO_PASSPHRASE, PASSPHRASE_VARIABLE, unlock_keys
 from node.storage.table_file import Table, load_table
 from node.storage.version_mark import require_no_other_version, require_not_newer
 from node.system import is_terminal
+from node.text_input import NOT_UTF8, is_text
 from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
@@ -285,6 +286,8 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
         prompt = "Table number or invite" if nearby else "Invite"
         return click.prompt(prompt, err=True, value_proc=add_line)
     while line := sys.stdin.readline(INVITE_CHARS_MAX + 2):
+        if not is_text(line):
+            raise OperatorError(f"cannot read an invite from standard input: {NOT_UTF8}")
         with suppress(click.UsageError):
             return add_line(line)
     if not text.strip():

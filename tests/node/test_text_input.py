@@ -11,6 +11,7 @@ import trio
 from netsim.scenario.plugin_file import read_plugin
 from netsim.scenario.sources import read_scenario_text
 from node.bots.strategies.user_file import StrategyFile
+from node.cli.options import read_invite
 from node.errors import OperatorError
 from node.group.cluster import read_secret
 from node.storage.config import DataDir, read_config
@@ -47,6 +48,12 @@ def test_every_kind_of_file_is_read(tmp_path: Path, save: Save) -> None:
 def test_redirected_input_is_read(monkeypatch: pytest.MonkeyPatch, save: Save) -> None:
     redirect_input(monkeypatch, save(f"sit\n{NAME}"))
     assert [sys.stdin.readline(100) for _ in range(3)] == ["sit\n", NAME, ""]
+
+
+def test_invite_in_utf16_is_refused_with_advice(monkeypatch):
+    redirect_input(monkeypatch, "bitcraps".encode("utf-16"))
+    with pytest.raises(OperatorError, match="save it as UTF-8"):
+        read_invite(("-",))
 
 
 @pytest.mark.real_os("reads standard input in a thread")
