@@ -87,11 +87,12 @@ def _repair_permissions(data_dir: DataDir) -> None:
                 f"you have no permission to use {path}, perhaps because BitCraps was once started "
                 "as an administrator"
             )
-    private, replaceable = [data_dir.app_settings], [data_dir.app_settings, root / APP_LOG_FILE]
+    # Unreadable settings or lobbies hold the player's choices, so their readers report them.
+    private = [] if _is_denied(data_dir.app_settings, os.R_OK) else [data_dir.app_settings]
+    replaceable = [root / APP_LOG_FILE]
     if files.exists(data_dir.identity):  # Otherwise, files with these names are not a node's.
         private += [data_dir.identity, data_dir.tables_root, data_dir.results]
         replaceable += [data_dir.current_marker, data_dir.lobby, root / "node.log"]
-        replaceable.append(data_dir.stored_lobby)
     for path in replaceable:
         if _is_denied(path, os.R_OK | os.W_OK):
             files.set_aside(path)

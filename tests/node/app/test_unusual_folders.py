@@ -175,6 +175,16 @@ def test_files_left_by_sudo_do_not_block_the_app(tmp_path: Path, names: tuple[st
     assert {path.stem for path in tmp_path.glob("*.old-*")} == set(names)
 
 
+@pytest.mark.needs("bindfs")
+@pytest.mark.parametrize("name", ["bitcraps-app.bin", "lobby.bin"])
+def test_choices_left_by_sudo_are_reported_and_not_replaced(tmp_path: Path, name: str) -> None:
+    create_player(tmp_path, "Anna")
+    (path := tmp_path / name).touch()
+    path.chmod(0)
+    errors = errors_of([*UNPRIVILEGED, *command("host", "--data", tmp_path, "--exit-on-eof")])
+    assert f"cannot read {path}: Permission denied. Delete that file" in errors
+
+
 @pytest.mark.posix("file modes")
 def test_restored_files_are_made_private_again(tmp_path: Path) -> None:
     create_player(tmp_path, "Anna")
