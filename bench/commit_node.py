@@ -118,8 +118,8 @@ class MeasuredNode:
     def submit(self, operation: Operation, done: Done) -> None:
         """Submit a client's operation and call `done` when it completes."""
 
-        def on_result(result: SubmissionResult | None) -> None:
-            if result is not None:
+        def on_result(result: SubmissionResult | Exception | None) -> None:
+            if isinstance(result, SubmissionResult):
                 done(result.height > 0 and result.receipt.code == 0)
 
         self.runtime.submit_nowait(operation, on_result)

@@ -37,6 +37,7 @@ class ErrorCode(enum.StrEnum):
     NOT_FOUND = "not_found"
     WRONG_METHOD = "wrong_method"
     REFUSED = "refused"
+    UNAPPROVED_COMPUTERS = "unapproved_computers"
     NO_TABLE = "no_table"
     INTERNAL = "internal"
     RATE_LIMITED = "rate_limited"

@@ -7,7 +7,7 @@ from node.api.events import EventStream, TableEvent
 from node.api.session import RefusedError, Session, require_accepted
 from node.api.watcher import TableWatcher
 from node.control.control import Control
-from node.control.requests import LeaveTable
+from node.control.requests import ApproveComputers, DecideRequest, LeaveTable
 from node.game.operations import CreateSession, Sit
 from node.game.params import SESSIONS_MAX
 from node.game.receipts import ReceiptCode
@@ -16,6 +16,8 @@ from node.lifecycle.open_table import OpenTable
 from node.runtime.events import ActionsExecuted, StateSynced
 from node.runtime.reporting import collect_statistics
 from node.runtime.statistics import RuntimeStatistics
+from node.texts import Text
+from node.views.lobby import JoinRequestView
 from node.views.table import TableView
 
 
@@ -108,6 +110,28 @@ class Player:
         await self._watcher.wait(lambda: condition(table.view(session)))
         return table.view(session)
 
+    async def approve(self, *names: str) -> None:
+        """Approve computers, which can then help to make the dice at all of this group's games.
+
+        The node takes no bet while the view's `unapproved` lists any. A computer in the view's
+        `join_requests` also gets this node's vote for its admission.
+
+        Args:
+            names: The computers' nicknames. Without any, this approves all in `unapproved`.
+
+        Raises:
+            RefusedError: A name is not that of one computer that is at the table or asks to join.
+                Nobody has been approved then.
+        """
+        view, control = await self.view(), Control(self._watcher.node)
+        present = {each.name for each in view.players if not (each.guest or each.removed)}
+        present.update(each.name for each in view.unapproved)
+        requests = [_request_of(name, view) for name in names if name not in present]
+        keys = (each.key for each in view.unapproved if each.name in names or not names)
+        await control.call(ApproveComputers(tuple(keys)))
+        for request in requests:
+            await control.call(DecideRequest(request.id, "approve"))
+
     async def statistics(self) -> RuntimeStatistics:
         """Return the node's counters, rates and latencies."""
         return collect_statistics((await self._watcher.table()).runtime)
@@ -126,3 +150,15 @@ class Player:
         reply = await Control(self._watcher.node).call(LeaveTable())
         await self._watcher.node.wait_stopped()
         return reply.handed_over
+
+
+def _request_of(name: str, view: TableView) -> JoinRequestView:
+    """Return the join request of the only computer with this name. Raises `RefusedError`."""
+    named = [each for each in view.join_requests if each.name == name and not each.guest]
+    if not named:
+        raise RefusedError(f"no computer named {name!r} is at the table or asks to join")
+    if len({each.key for each in named}) > 1:
+        raise RefusedError(f"several computers ask to join as {name!r}")
+    if not view.own.votes:
+        raise RefusedError(Text("only_voters_admit"))
+    return named[0]

@@ -9,11 +9,12 @@ import trio
 from node.api.events import DiceRolled, dice_rolled
 from node.api.watcher import AwaitedRoll, TableWatcher
 from node.control.commands import Play, Refused, not_playable, parse_line, refusal_text
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.game.operations import Ready, Roll, bets_of, for_roll
 from node.game.receipts import Receipt, ReceiptCode, describe
 from node.game.session import GameSession, Phase
 from node.lifecycle.open_table import OpenTable
+from node.replica.mempool import AnyOperation
 from node.replica.state import ChainState
 from node.texts import Text
 
@@ -57,7 +58,8 @@ class Session:
             text: The bet and its chips, as in the terminal: `pass 10`, `field 5` or `place 6 12`.
 
         Raises:
-            RefusedError: The text is no bet, or the table refuses the bet. Nothing has changed.
+            RefusedError: The text is no bet, or the table refuses the bet. Or the table has
+                computers that need `Player.approve`, which the message names. Nothing has changed.
         """
         while True:
             (operation, *_) = (await self._parse(text)).operations
@@ -66,7 +68,7 @@ class Session:
                     f"{text!r} is not a bet: use `Session.roll` or `Session.command`"
                 )
             roll = self._next_roll()
-            (receipt,) = await self._watcher.submit(for_roll(operation, roll.number))
+            (receipt,) = await self._submit(for_roll(operation, roll.number))
             if receipt.code != ReceiptCode.TOO_LATE:
                 break
             await self._watcher.wait(partial(self._is_settled, roll))
@@ -109,7 +111,16 @@ class Session:
                 several bets, it may have changed some of them.
         """
         play = await self._parse(text)
-        require_accepted(self._table, await self._watcher.submit(*play.operations))
+        require_accepted(self._table, await self._submit(*play.operations))
+
+    async def _submit(self, *operations: AnyOperation) -> list[Receipt]:
+        """Submit operations that may make a bet."""
+        try:
+            return await self._watcher.submit(*operations)
+        except OperatorError as error:
+            if error.code != ErrorCode.UNAPPROVED_COMPUTERS:
+                raise
+            raise RefusedError(f"{error}: call `Player.approve`", error.code) from None
 
     async def _parse(self, text: str) -> Play:
         await self._watcher.table()

@@ -45,7 +45,7 @@ async def host_table(
     """Start a node that hosts a new table, and yield its player as soon as it has an invite.
 
     The game starts once `seats` nodes have joined, and the player's methods wait for that. More
-    nodes can join later. This node admits everybody who has the invite.
+    nodes can join later. This node admits everybody who has the invite, and approves every member.
 
     If the last game in `data_dir` was hosted there and has not ended, the node returns to that game
     instead. A program can therefore make the same call after a crash.
@@ -92,13 +92,15 @@ async def join_table(
     name: str,
     *,
     votes: bool = True,
+    approves_newcomers: bool = False,
     data_dir: str | os.PathLike[str] | None = None,
     listen: str | None = None,
 ) -> AsyncIterator[Player]:
     """Start a node that joins a table, and yield its player once it has caught up with the game.
 
     The node accepts the host's rules. It waits as long as the host needs to start the game, or the
-    players need to admit it. It then admits everybody who has its own invite.
+    players need to admit it. It approves the computers that are there when it first joins. A
+    later one needs `Player.approve`, and `Session.bet` is refused while the table has one without.
 
     To return to a table after a restart, pass the same `data_dir` and the same invite.
 
@@ -107,6 +109,8 @@ async def join_table(
         name: The player's nickname, of 1 to 24 characters. It must be unique at the table.
         votes: Whether the node asks to be a validator. A node without a vote can still bet,
             and the table plays on if it stops.
+        approves_newcomers: Whether the node admits and approves later computers by itself, as
+            `host_table` does. Whoever has an invite can then bring enough to choose the dice.
         data_dir: As for `host_table`.
         listen: As for `host_table`. The default is loopback if the invite leads only there.
             Otherwise it is the directory's saved setting, or else all interfaces.
@@ -120,7 +124,8 @@ async def join_table(
     if listen is None and not parsed.relays and all(each.is_loopback for each in addresses):
         listen = LOOPBACK
     join = partial(Node.join, invite=parsed)
-    async with _open_node(join, name, data_dir, listen, votes=votes) as watcher:
+    approves = Approves.INVITED if approves_newcomers else Approves.INVITED_PHONES
+    async with _open_node(join, name, data_dir, listen, votes=votes, approves=approves) as watcher:
         yield await _admitted_player(watcher)
 
 
@@ -188,13 +193,14 @@ async def _open_node(
     listen: str | None,
     *,
     votes: bool = True,
+    approves: Approves = Approves.INVITED,
 ) -> AsyncIterator[TableWatcher]:
     """Run a node for the duration of a block. `begin` makes it host or join a table."""
     with kept_or_temporary(None if directory is None else Path(directory)) as root:
         data_dir = DataDir(root)
         config = player_config(data_dir, name, listen)
         check_folder(data_dir)
-        node = Node(data_dir, NodeOptions(votes=votes, approves=Approves.INVITED, confirms=True))
+        node = Node(data_dir, NodeOptions(votes=votes, approves=approves, confirms=True))
         async with _running(node) as nursery:
             if listen == LOOPBACK:  # As a saved setting, it would hide the player's later tables.
                 node.create_keys(player_config(data_dir, name))

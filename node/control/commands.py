@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from consensus.encoding import digest
 from node.control.requests import (
     AgreeToLobby,
+    ApproveComputers,
     DecideAddress,
     DecideHall,
     DecideRequest,
@@ -72,11 +73,12 @@ COMMAND_NAMES = (
     "roll", "ready", "down", "off", "on", "default", "decline", "sit", "leave", "table", "quit",
     "help", "games", "players", "open", "finish", "game", "admit", "remove", "lock", "unlock",
     "end", "same", "rebuy", "pause", "resume", "continue", "start", "new", "standings",
-    "restore", "guests", "invite", "hall", "address", "agree", "accept",
+    "restore", "guests", "invite", "hall", "address", "agree", "accept", "approve",
 )  # fmt: skip
 _TERMINAL_WORDS = frozenset((
     "table", "quit", "help", "games", "players", "game", "admit", "remove", "continue", "start",
     "new", "standings", "restore", "guests", "invite", "hall", "address", "accept", "let",
+    "approve",
 ))  # fmt: skip
 """The first words of commands that neither play nor vote, and which `node.api` therefore lacks."""
 QUIT_WORDS = frozenset(("quit", "exit", "q"))
@@ -149,7 +151,7 @@ class Help(msgspec.Struct, frozen=True):
 
 RequestCommand: TypeAlias = (
     GetInvite | ResetInvite | ShowQrCode | LetBack | DecideRequest | StartGame | AgreeToLobby
-    | NextGame | DecideHall | DecideAddress | ListAddresses
+    | NextGame | DecideHall | DecideAddress | ListAddresses | ApproveComputers
 )  # fmt: skip
 """A command that is one request to the node, and whose answer needs no view of a table."""
 RemoteCommand: TypeAlias = (
@@ -342,6 +344,12 @@ def _parse_group_command(words: Sequence[str], view: TableView) -> RemoteCommand
             return Refused("type `guests off` to stop serving phones, or `guests on` to undo that")
         case ["admit" | "restore" as word, *name]:
             return _parse_approval(" ".join(name), view, restores=word == "restore")
+        case ["approve"] if view.unapproved:
+            return ApproveComputers(tuple(computer.key for computer in view.unapproved))
+        case ["approve"]:
+            return Refused("no computer at this table is waiting for your approval")
+        case ["approve", *_]:
+            return Refused("type `approve` for all computers at the table, or `admit NAME`")
         case ["remove"]:
             return Refused("add a player's name, as in `remove NAME`")
         case ["remove", *name]:
@@ -432,17 +440,22 @@ def _verb_first(words: list[str]) -> list[str]:
             return words
 
 
-def _parse_approval(name: str, view: TableView, *, restores: bool) -> DecideRequest | Refused:
+def _parse_approval(
+    name: str, view: TableView, *, restores: bool
+) -> DecideRequest | ApproveComputers | Refused:
     """Parse a command that approves `name`'s request to join the running table.
 
     Returns a message if the game is over or that player is already at the table, and otherwise the
     result of `_parse_admit`. With `restores`, the request must be to take over an existing seat.
+    If the others have admitted that computer first, the command still approves it.
     """
     if view.ended:
         return Refused("the game is over: whoever is waiting can join the next one")
     key = name_key(normalize_name(name))
     is_asking = any(name_key(request.name) == key for request in view.join_requests)
     if not (is_asking or restores):
+        if keys := tuple(each.key for each in view.unapproved if name_key(each.name) == key):
+            return ApproveComputers(keys)
         for player in view.players:
             if name_key(player.name) == key and not player.removed:
                 return Refused(f"{player.name} is already at the table")

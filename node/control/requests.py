@@ -13,6 +13,7 @@ from msgspec import Meta
 from node.control.api import ALL_FIELDS, Caller, Request, Routes
 from node.errors import OperatorError
 from node.game.operations import Roll
+from node.game.params import PLAYERS_MAX
 from node.game.receipts import Receipt
 from node.group.next_table.commands import Cancel, Reconsider
 from node.lifecycle.node import Hosting, Joining
@@ -40,6 +41,7 @@ RULES_MAX = 128
 Name = Annotated[str, Meta(max_length=96)]
 Names = Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
 Shown = Annotated[str, Meta(max_length=64)]
+Key = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
 
 
 @ROUTES.add()
@@ -193,6 +195,20 @@ class DecideRequest(Request, frozen=True):
 
     async def handle(self, caller: Caller) -> None:
         (await caller.node.driver()).requests.decide(self.id, approves=self.decision == "approve")
+
+
+@ROUTES.add("POST /computers/approve", body=ALL_FIELDS)
+class ApproveComputers(Request, frozen=True):
+    """Approve computers that are at the table, so that this node takes bets (PROTOCOL 15.1).
+
+    `keys` are those of the table view's `unapproved` that the player has seen. A key that is not
+    listed there is ignored.
+    """
+
+    keys: Annotated[tuple[Key, ...], Meta(max_length=PLAYERS_MAX)]
+
+    async def handle(self, caller: Caller) -> None:
+        (await caller.node.at_table()).member.approve_computers({*map(bytes.fromhex, self.keys)})
 
 
 @ROUTES.add("POST /hall/{decision}")

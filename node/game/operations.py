@@ -1,6 +1,6 @@
 """Wire format of the game operations that a player can submit (PROTOCOL 11)."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from typing import Annotated, TypeAlias
 
 import msgspec
@@ -191,6 +191,11 @@ def place(session: int, bets: Sequence[tuple[tuple[int, int], int]]) -> PlaceBet
     """Return a single operation that makes all the (key, chips) bets atomically."""
     parts = tuple((kind, number, amount) for (kind, number), amount in bets)
     return PlaceBet(session, *parts[0]) if len(parts) == 1 else PlaceBets(session, parts)
+
+
+def has_bet(operations: Iterable[object]) -> bool:
+    """Return True if any of the operations makes a bet, or adds chips to one."""
+    return any(map(bets_of, operations))
 
 
 def bets_of(operation: object) -> tuple[PlaceBet, ...]:

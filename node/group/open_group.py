@@ -88,6 +88,11 @@ class LocalPlayer(msgspec.Struct, frozen=True, kw_only=True):
     unattended: Unattended | None = None
 
     @property
+    def approves_every_member(self) -> bool:
+        """True if the node takes bets whichever computers are at its table."""
+        return self.approves >= Approves.INVITED or self.unattended is not None
+
+    @property
     def bluetooth(self) -> LocalLinkFactory | None:
         """Creates Bluetooth links, or is None without Bluetooth."""
         return None if self.adapter is None else self.adapter.links(self.keys)

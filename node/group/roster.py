@@ -129,9 +129,13 @@ class Roster(Record, frozen=True, dict=True, gc=True):
         A new computer replaces any listed computer of the same name.
         """
         entries = dict(self._by_key)
+        computers = {name_key(entry.name): entry for entry in self.entries if not entry.guest}
         for new in (entry for entry in approved if not self.is_removed(entry.identity)):
             if not new.guest:
-                entries = {key: old for key, old in entries.items() if not new.replaces(old)}
+                namesake = computers.get(name_key(new.name))
+                if namesake is not None and entries.get(namesake.identity) == namesake:
+                    del entries[namesake.identity]
+                computers[name_key(new.name)] = new
             entries.pop(new.identity, None)
             entries[new.identity] = new
         while len(entries) > ENTRIES_MAX:

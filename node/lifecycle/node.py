@@ -136,7 +136,8 @@ class NodeOptions(msgspec.Struct, frozen=True, kw_only=True):
         votes: Ask for a vote, so that this node is a validator.
         approves: Whose join requests are approved without asking the player.
         seats_per_address: How many new phones one address gets without a click, or 0 for any.
-        confirms: Agree to start a new table without asking the player, for use in scripts.
+        confirms: Agree to a table without asking the player, for use in scripts. That approves its
+            founders or, at a running table, the computers that have joined it earlier.
         bluetooth: The first value of `Node.uses_bluetooth`.
         internet: Overrides the stored settings for internet play.
         public: The public address for phones, and its proxy.

@@ -14,6 +14,7 @@ from typing import TypeAlias
 import trio
 
 from node.errors import ErrorCode, OperatorError
+from node.game.operations import has_bet
 from node.game.receipts import BlockResult, Receipt, ReceiptCode
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX, GUEST_ACTIONS_AHEAD_MAX
 from node.replica.membership import Membership
@@ -42,7 +43,9 @@ class _PendingAction:
     action: Action
     done: trio.Event = field(default_factory=trio.Event)
     outcome: Outcome | None = None
+    refusal: OperatorError | None = None
     wait: trio.CancelScope | None = None
+    is_forwarded: bool = False
 
 
 class GuestActions:
@@ -59,8 +62,8 @@ class GuestActions:
         self._pending: dict[tuple[int, int], _PendingAction] = {}
         self._last_results: dict[tuple[int, int], tuple[int, bytes, Outcome]] = {}
         """By member, and sequence number modulo `GUEST_ACTIONS_AHEAD_MAX`."""
-        self.queued: list[bytes] = []
-        """The signed actions that `take` will return."""
+        self.queued: list[_PendingAction] = []
+        """The actions that `take` will return."""
 
     def __len__(self) -> int:
         return len(self._pending)
@@ -76,7 +79,7 @@ class GuestActions:
             OperatorError: The wait timed out or was ended by a copy of the same action. In
                 these cases the caller may resend the action.
                 The error code `REFUSED` means instead that this node cannot tell whether the action
-                has executed or will execute.
+                has executed or will execute. The error of `refuse_bets` is passed on.
         """
         if action.seq <= final_seq:
             last = self._last_results.get((action.player, action.seq % GUEST_ACTIONS_AHEAD_MAX))
@@ -88,7 +91,7 @@ class GuestActions:
         pending = self._pending.get(key)
         if pending is None and action.seq <= final_seq + GUEST_ACTIONS_AHEAD_MAX:
             pending = self._pending[key] = _PendingAction(action)
-            self.queued.append(action.envelope)
+            self.queued.append(pending)
             self._wake()
         if pending is None or not pending.action.is_same(action.envelope):
             # This node does not forward the action, but another one may have.
@@ -102,18 +105,33 @@ class GuestActions:
             await pending.done.wait()
         if pending.outcome:
             return pending.outcome
+        if pending.refusal:
+            raise pending.refusal
         if has_gap:  # The guest would otherwise resend forever.
             raise OperatorError(RESULT_UNKNOWN)
         raise OperatorError("the action is not final yet; send it again", ErrorCode.UNAVAILABLE)
 
     def take(self) -> list[bytes]:
         """Remove and return the guests' queued signed actions, to be passed to the replica."""
-        envelopes, self.queued = self.queued, []
-        return envelopes
+        taken, self.queued = self.queued, []
+        for pending in taken:
+            pending.is_forwarded = True
+        return [pending.action.envelope for pending in taken]
+
+    def refuse_bets(self, make_error: Callable[[], OperatorError]) -> None:
+        """Drop the queued actions that make a bet, unless the peers may already have them."""
+        queued, self.queued = self.queued, []
+        for pending in queued:
+            if pending.is_forwarded or not has_bet(pending.action.operations):
+                self.queued.append(pending)
+            else:
+                self._pending.pop((pending.action.player, pending.action.seq), None)
+                pending.refusal = make_error()
+                pending.done.set()
 
     def requeue(self) -> None:
         """Queue all waiting actions again, for a replica that has started with an empty mempool."""
-        self.queued = [pending.action.envelope for pending in self._pending.values()]
+        self.queued = [*self._pending.values()]
 
     def on_block_executed(self, result: BlockResult, envelopes: Sequence[bytes]) -> None:
         """Give the guests the results of their actions that a newly finalized block contains.

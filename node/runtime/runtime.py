@@ -68,6 +68,7 @@ from node.storage.keystore import Keys
 from node.storage.table_file import Table, params_of
 from node.texts import Text, Wording
 from node.views.table import ROLLS_SHOWN, PlayerViews
+from node.views.unapproved import bet_refusal, guest_bet_refusal
 from node.watched import Watched
 from transport.base import Address
 from transport.wakeup import Wakeup
@@ -199,6 +200,8 @@ class ProtocolRuntime:
         self._is_suspended = self._must_greet = False
         self.on_suspension: Callable[[bool], None] = lambda _is_suspended: None
         """Called when the event loop begins or ceases to hold the replica still."""
+        self.unapproved_names: Callable[[], Sequence[str]] = tuple
+        """Returns the names of the computers because of which no new bet may reach the replica."""
         self.halted: str | None = None
         """The reason why this node halted, for a developer, or None if it has not."""
         self.halt_text: Wording = ""
@@ -295,7 +298,8 @@ class ProtocolRuntime:
         effect. Only their results are lost.
 
         Raises:
-            OperatorError: Too many operations are pending, or the node stopped first.
+            OperatorError: Too many operations are pending, or the node stopped first. Or there are
+                `unapproved_names`, so that only the operations other than bets were submitted.
         """
         return await self.submissions.submit(operations)
 
@@ -472,6 +476,8 @@ class ProtocolRuntime:
             effects += self._report_links(now)
         if frames := self.mesh.take(BATCH_FRAMES_MAX):
             effects += self._receive(frames, now)
+        if self._can_submit or self._guest_actions.queued:
+            self._withhold_bets()
         if self._can_submit:
             effects += replica.submit(self.submissions.take(), now)
         if self._guest_actions.queued:
@@ -484,6 +490,16 @@ class ProtocolRuntime:
             self._perform(effects, now)
         self.mesh.throttle(self.replica.budget.postponed)
         self.health.check(self.replica, self.halt_text)
+
+    def _withhold_bets(self) -> None:
+        """Refuse the queued bets if the table has an unapproved computer (PROTOCOL 15.1).
+
+        A bet can wait in a queue while the node catches up, so no earlier check would be enough.
+        """
+        if names := self.unapproved_names():
+            code = ErrorCode.UNAPPROVED_COMPUTERS
+            self.submissions.refuse_bets(partial(OperatorError, bet_refusal(names), code))
+            self._guest_actions.refuse_bets(partial(OperatorError, guest_bet_refusal(names), code))
 
     def _receive(self, frames: Sequence[tuple[PeerId, bytes]], now: Now) -> list[ReplicaEffect]:
         return self.replica.receive(frames, now)

@@ -12,6 +12,7 @@ from typing import TypeAlias
 import trio
 
 from node.errors import ErrorCode, OperatorError
+from node.game.operations import has_bet
 from node.replica.effects import Submission, SubmissionResult
 from node.replica.mempool import AnyOperation
 from node.runtime.statistics import RuntimeCounters
@@ -24,8 +25,8 @@ A table could not finalize more than this in the time that a player is willing t
 """
 RESULT_UNKNOWN = Text("outcome_unknown_after_download")
 
-Callback: TypeAlias = Callable[[SubmissionResult | None], None]
-"""Receives the result of one operation, or None if no result will arrive."""
+Callback: TypeAlias = Callable[[SubmissionResult | OperatorError | None], None]
+"""Receives the result of one operation, why the node has withheld it, or None if it is lost."""
 
 
 class PendingSubmissions:
@@ -48,12 +49,15 @@ class PendingSubmissions:
         """Submit operations, and return their results in order once each is refused or final."""
         tickets: list[int] = []
         answers: dict[int, SubmissionResult] = {}
+        refusals: list[OperatorError] = []
         done = trio.Event()
 
-        def on_answer(answer: SubmissionResult | None) -> None:
-            if answer is not None:
+        def on_answer(answer: SubmissionResult | OperatorError | None) -> None:
+            if isinstance(answer, SubmissionResult):
                 answers[answer.ticket] = answer
-            if answer is None or len(answers) == len(operations):
+            elif answer is not None:
+                refusals.append(answer)
+            if answer is None or len(answers) + len(refusals) == len(operations):
                 done.set()
 
         try:
@@ -63,6 +67,8 @@ class PendingSubmissions:
         finally:
             for ticket in tickets:
                 self._pending.pop(ticket, None)
+        if refusals:
+            raise refusals[0]
         if len(answers) < len(tickets):
             raise self._make_error() if self._make_error else OperatorError(RESULT_UNKNOWN)
         return [answers[ticket] for ticket in tickets]
@@ -92,6 +98,16 @@ class PendingSubmissions:
         batch, self.queued = self.queued, []
         self._counters.counts.submitted += len(batch)
         return batch
+
+    def refuse_bets(self, make_error: Callable[[], OperatorError]) -> None:
+        """Drop the queued bets, and pass an error to their callbacks. Keep all else queued."""
+        queued, self.queued = self.queued, []
+        for submission in queued:
+            if not has_bet([submission.operation]):
+                self.queued.append(submission)
+            elif entry := self._pending.pop(submission.ticket, None):
+                callback, _ = entry
+                callback(make_error())
 
     def answer(self, answers: Sequence[SubmissionResult]) -> None:
         """Pass results to the callbacks that are still waiting, and record the latencies."""

@@ -14,6 +14,7 @@ from node.control.commands import (
 )
 from node.control.control import NodeAccess
 from node.control.requests import (
+    ApproveComputers,
     DecideAddress,
     DecideHall,
     GetInvite,
@@ -31,6 +32,7 @@ from node.game.rules import GameRules
 from node.qr import qr_text
 from node.results.standings_text import standings_text
 from node.terminal.status_text import addresses_text, leave_text, removal_text
+from node.texts import join_names
 from node.views.lobby import AddressState, address_text
 from node.views.players import PlayerSession, players_text
 from node.views.table import TableView
@@ -69,7 +71,12 @@ async def execute(
     """
     match command:
         case Play():
-            receipts = [answer.receipt for answer in await node.submit(command.operations)]
+            try:
+                receipts = [answer.receipt for answer in await node.submit(command.operations)]
+            except OperatorError as error:
+                if error.code != ErrorCode.UNAPPROVED_COMPUTERS:
+                    raise
+                raise OperatorError(f"{error}: type `approve`, or `leave table`") from None
             if any(receipt.code for receipt in receipts):
                 raise OperatorError(refusal_text(receipts, view, rules, command.note))
             return Answer(note=command.note)
@@ -82,6 +89,10 @@ async def execute(
                 raise OperatorError(
                     f"{error}: `players` lists the names, and `down` takes down a bet"
                 ) from None
+        case ApproveComputers(keys=keys):
+            await node.call(command)
+            names = [computer.name for computer in view.unapproved if computer.key in keys]
+            return Answer(f"You approved {join_names(names)}.")
         case ServePhones():
             await node.call(command)
             serves = "serves" if command.serves else "no longer serves"

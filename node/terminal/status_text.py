@@ -9,11 +9,12 @@ from node.control.requests import LeaveReply, RemoveReply
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.names import name_key, normalize_name
-from node.texts import join_names, some_names
+from node.texts import Text, join_names, some_names
 from node.views.columns import align_columns
 from node.views.lobby import AddressView, LobbyView, address_text
 from node.views.next_game import start_without_text
 from node.views.table import MotionView, SessionView, TableView
+from node.views.unapproved import is_unapproved_warning, unapproved_warning
 from node.views.wording import as_sentence, plural
 
 GAME_OVER = "Game over. Type `continue` to play on with the same stacks, or `new game`."
@@ -168,6 +169,19 @@ def seat_questions(view: TableView | LobbyView) -> list[str]:
         f"type `address allow {each.address}` or `address decline {each.address}`."
         for each in view.addresses
         if each.is_asking
+    ]
+
+
+def approval_questions(view: TableView) -> list[str]:
+    """Return the warning about unapproved computers, with the commands that approve them."""
+    if names := [computer.name for computer in view.unapproved]:
+        advice = "Type `approve`, or `leave table`."
+        return [f"{unapproved_warning(names)} {Text('unapproved_bets')} {advice}"]
+    # After a game, nothing else tells the player whom the next one would approve.
+    return [
+        f"{note} Playing on with `continue` or `new game` approves them."
+        for note in view.next_game.notes
+        if is_unapproved_warning(note) and str(note) not in view.next_game.text
     ]
 
 

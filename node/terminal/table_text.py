@@ -15,6 +15,7 @@ from node.terminal.status_text import (
     GAME_OVER,
     MATCH_OVER,
     QUIT_DETACHES,
+    approval_questions,
     removed_text,
     seat_questions,
     session_changes,
@@ -65,6 +66,7 @@ COMMAND_HELP = (
 )
 DETAILED_HELP = (
     ("ready always", "stay ready for every roll; `ready manually` ends that"),
+    ("approve", "approve the computers that others have let in, so that you can bet"),
     ("hall open", "vote to seat more than 64 phones; `hall decline` says no"),
     ("address", "list the addresses that several phones share"),
     ("address allow ADDRESS", "let more phones in from there; `address decline` says no"),
@@ -112,7 +114,7 @@ def member_notices(view: TableView) -> list[str]:
     texts = [as_sentence(text) for text in warnings if text]
     texts += filter(None, (str(view.version_text), str(view.offer_text), view.welcome_text))
     if view.ended:
-        return texts
+        return [*texts, *approval_questions(view)]
     active = [player for player in view.players if not player.removed]
     for names, predicates in (
         ([p.name for p in active if not p.votes and not p.wants_vote and not p.cheated],
@@ -144,7 +146,7 @@ def member_warnings(view: TableView) -> list[str]:
 def member_questions(view: TableView) -> list[str]:
     """Return the questions about those who wait to join, or for a seat."""
     texts = [join_request_text(request, view.buy_in) for request in view.join_requests]
-    return [*texts, *seat_questions(view)]
+    return [*approval_questions(view), *texts, *seat_questions(view)]
 
 
 def _no_seat_text(view: TableView) -> str:
@@ -429,6 +431,7 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
         texts.append("The table is unlocked.")
     texts += [text for text in table_notices(after) if text not in table_notices(before)]
     texts += [text for text in seat_questions(after) if text not in seat_questions(before)]
+    texts += [text for text in approval_questions(after) if text not in approval_questions(before)]
     approved = {request.id: request.approved for request in before.join_requests}
     for request in after.join_requests:
         if request.id not in approved and not request.approved:

@@ -86,11 +86,22 @@ _COMPUTER_POOLS = {
 
 
 class Approves(enum.IntEnum):
-    """Whose join requests a node approves without asking its player."""
+    """Whose join requests a node approves without asking its player.
+
+    From `INVITED` on, the node also approves every computer that the others have admitted.
+    """
 
     NOBODY = 0
-    INVITED = 1
-    EVERYONE = 2
+    INVITED_PHONES = 1
+    INVITED = 2
+    EVERYONE = 3
+
+    def covers(self, request: PendingRequest) -> bool:
+        """Return True if this setting approves a join request."""
+        if self == Approves.EVERYONE:
+            return True
+        needed = Approves.INVITED_PHONES if request.applicant.guest else Approves.INVITED
+        return request.is_invited and self >= needed
 
 
 class AdmissionFacts(msgspec.Struct, frozen=True, kw_only=True):
@@ -829,7 +840,7 @@ class Admission:
         known = [
             Entry.of(r.applicant) for r in requests if r.standing(facts.roster) == Standing.KNOWN
         ]
-        allowed = (r for r in requests if self.approves == Approves.EVERYONE or r.is_invited)
+        allowed = filter(self.approves.covers, requests)
         entries = (
             Entry.of(request.applicant)
             for request in allowed

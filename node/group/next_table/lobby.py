@@ -10,7 +10,7 @@ Clicks exist only in memory, so a node that restarts has agreed to nothing.
 """
 
 from collections import defaultdict
-from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence, Sized
 from functools import cached_property, lru_cache
 from operator import attrgetter
 
@@ -607,7 +607,8 @@ def joined_lobby(facts: Facts, joiner: JoinerFacts, click: Click | None) -> Lobb
     for hosted in peers[host].hosted if peers else ():
         devices = [*(Entry.of(computer.member) for computer in hosted.computers), *hosted.phones]
         identities = (computer.identity for computer in hosted.computers)
-        waiting = (Computer(member.as_founder()) for member in joiner.latecomers)
+        latecomers = joiner.latecomers if is_full(hosted.computers) else ()
+        waiting = (Computer(member.as_founder()) for member in latecomers)
         present = Screen(
             terms=hosted.terms, computers=hosted.computers,
             latecomers=without_doubles(waiting, (*devices, Entry.of(facts.own.member))),
@@ -618,6 +619,14 @@ def joined_lobby(facts: Facts, joiner: JoinerFacts, click: Click | None) -> Lobb
         facts=facts, click=click, peers=peers, present=present, fixed_host=host,
         closing_stacks=joiner.closing_stacks, devices=devices,
     )  # fmt: skip
+
+
+def is_full(founders: Sized) -> bool:
+    """Return True if a table has no room for another founder.
+
+    Only then does a click in somebody else's lobby cover latecomers, whom the host could invent.
+    """
+    return len(founders) >= MEMBERS_MAX
 
 
 def without_doubles(

@@ -8,12 +8,13 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from node.game.params import GUESTS_MAX
 from node.group.next_table.facts import HostFacts
-from node.group.next_table.lobby import Lobby, Screen, founders_of, without_doubles
+from node.group.next_table.lobby import Lobby, Screen, founders_of, is_full, without_doubles
 from node.group.presence import Computer, LobbyDescription
 from node.group.roster import Entry, stranger_note
 from node.replica.names import name_key
 from node.texts import Text, TextValue
 from node.views.lobby import Agreement
+from node.views.unapproved import unapproved_warning
 
 GRACE_MS = 2_000
 """How long a node waits for a new table to start before it tells its player what is in the way.
@@ -97,6 +98,8 @@ def _screen(lobby: Lobby, *, is_due: bool) -> tuple[Screen, list[Text]]:
     if draft and params and (differences := lobby.differences(draft, params)):
         stacks = zip((member.identity for member in draft.members), draft.stacks, strict=True)
         latecomers = (present if lobby.fixed_host else lobby.required_click.screen).latecomers
+        if lobby.fixed_host not in {b"", lobby.identity} and not is_full(draft.members):
+            latecomers = ()
         wanted = (each for each in latecomers if not roster.is_removed(each.identity))
         return Screen(
             terms=lobby.required_click.terms,
@@ -237,14 +240,18 @@ def _notes(lobby: Lobby, screen: Screen) -> list[Text]:
     """
     roster, people, texts, strangers = lobby.facts.roster, lobby.facts.people, [], []
     shown = lobby.click.screen.all_computers if lobby.click else ()
+    unapproved = list[str]()
     for computer in screen.all_computers:
         entry = Entry.of(computer.member)
         if computer.identity == lobby.identity or computer in shown or roster.knows(entry):
             continue
+        unapproved.append(entry.name)
         if note := stranger_note(entry, roster, lobby.closing_stacks):
             texts.append(Text("note_is_this", {"name": entry.name, "note": note}))
-        else:
+        elif lobby.fixed_host:
             strangers.append(entry.name)
+    if unapproved and not lobby.fixed_host:
+        texts.append(unapproved_warning(sorted(unapproved)))
     computers, namesakes = {Entry.of(c.member) for c in screen.all_computers}, list[str]()
     for entry in screen.new:
         if entry not in computers or roster.knows(entry):
@@ -253,13 +260,7 @@ def _notes(lobby: Lobby, screen: Screen) -> list[Text]:
         names = tuple(sorted(namesakes))
         texts.append(Text("note_new_devices", {"names": names}))
     if strangers:
-        # At a table, these may be players of the game that has just ended.
-        names = tuple(sorted(strangers))
-        texts.append(
-            Text("note_strangers", {"names": names})
-            if lobby.fixed_host
-            else Text("note_not_approved", {"names": names})
-        )
+        texts.append(Text("note_strangers", {"names": tuple(sorted(strangers))}))
     voters = [computer.member.nickname for computer in screen.computers if computer.votes]
     if len(voters) == 1 < len(screen.computers):
         texts.append(Text("note_house", {"name": voters[0]}))

@@ -41,9 +41,10 @@ from node.group.roles.closing_stacks import ClosingStacks
 from node.group.roles.other_tables import OtherTables
 from node.group.roles.removals import Removals
 from node.group.roles.stall_watch import StallWatch
-from node.group.roster import Entry
+from node.group.roster import Entry, Roster
 from node.group.signature_store import SignatureStore
-from node.replica.membership import Membership, OpenHall
+from node.group.unapproved import ComputerCheck
+from node.replica.membership import Member, Membership, OpenHall
 from node.results.result_exchange import ResultExchange
 from node.runtime.events import GroupChanged
 from node.runtime.runtime import ProtocolRuntime
@@ -105,6 +106,11 @@ class TableMember:
         self.next_game = NextGameView()
         self.offer: OfferView | None = None
         self.offer_text: Wording = ""
+        self._computers = ComputerCheck(
+            group.identity, table.descriptor, group.roster, wants_vote=group.player.votes
+        )
+        self._approves_earlier_members = group.player.confirms and runtime.replica.player is None
+        runtime.unapproved_names = lambda: [member.nickname for member in self.unapproved()]
         self._approvals = Approvals(group, runtime, self.removals, self._facts_after_removals)
         self._stacks = ClosingStacks(group, runtime)
         self._game = OwnGameReader(table)
@@ -163,6 +169,23 @@ class TableMember:
             members=self._present(group.peers.links()), closing_stacks=self._stacks.opening(),
             keeps_stacks=True, counts_as=self._stacks.counts_as,
         )  # fmt: skip
+
+    def unapproved(self) -> list[Member]:
+        """Return the computers that the player must approve before this node takes a bet."""
+        if self._group.player.approves_every_member:
+            return []
+        return self._computers.unapproved(self._membership, self._roster_after_joining())
+
+    def _roster_after_joining(self) -> Roster:
+        """Return the roster, to which a script's admission adds the computers that came before it.
+
+        They are taken from the table's state, because an inviter's list could have invented ones.
+        """
+        roster, me = self._group.roster, self._runtime.replica.player
+        if me is None or not self._approves_earlier_members:
+            return roster
+        earlier = (each for each in self._membership.members[:me] if not each.guest)
+        return roster.approve(Entry.of(each) for each in earlier if not each.removed)
 
     def _facts_after_removals(self) -> AdmissionFacts:
         """Return `admission_facts`, once the removals in the newest block have ended the invite."""
@@ -261,6 +284,7 @@ class TableMember:
             self.next_game, self.offer, self.offer_text, linked, self.is_live,
             requests.version_text, requests.pending(), group.roster.removed,
             group.serves_phones, requests.addresses(), requests.asks_for_hall(), self.is_disputed,
+            [member.identity for member in self.unapproved()],
         )  # fmt: skip
         if shown != self._published:
             self._published = shown
@@ -290,9 +314,12 @@ class TableMember:
     # The tasks beside the driver.
 
     async def _follow_members(self) -> None:
-        """After each change of the members, stop approving those that the table has removed."""
+        """After each change of the members, bring the roster up to date with the table."""
         while True:
             changed, group = self._runtime.members_changed.changed, self._group
+            if self._approves_earlier_members and self._runtime.replica.player is not None:
+                group.set_roster(self._roster_after_joining())
+                self._approves_earlier_members = False
             removed = {key_id(m.identity) for m in self._membership.members if m.removed}
             if removed:
                 group.set_roster(group.roster.forget(removed))
@@ -336,6 +363,18 @@ class TableMember:
             self.driver.step(seat)
 
     # The player's commands.
+
+    def approve_computers(self, keys: Collection[bytes]) -> None:
+        """Approve the `unapproved` computers that have these keys, even if the player removed them.
+
+        Raises `OperatorError` if the roster cannot be stored.
+        """
+        entries = [Entry.of(member) for member in self.unapproved() if member.identity in keys]
+        roster = self._group.roster
+        for entry in entries:
+            roster = roster.cancel_removal(entry.identity)
+        self._group.set_roster(roster.approve(entries))
+        self.driver.step()
 
     async def open_hall(self) -> None:
         """Vote to make this table a hall. Raises `OperatorError` if that is refused."""

@@ -132,6 +132,7 @@ STATUSES = {
     ErrorCode.NOT_FOUND: 404,
     ErrorCode.WRONG_METHOD: 405,
     ErrorCode.REFUSED: 409,
+    ErrorCode.UNAPPROVED_COMPUTERS: 409,
     ErrorCode.NO_TABLE: 409,
     ErrorCode.RATE_LIMITED: 429,
     ErrorCode.INTERNAL: 500,

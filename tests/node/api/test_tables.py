@@ -19,6 +19,7 @@ from node.api import (
     NoTableError,
     OperatorError,
     Player,
+    RefusedError,
     host_table,
     join_table,
     local_table,
@@ -58,6 +59,46 @@ async def test_host_waits_in_its_lobby_for_a_node_on_another_computer() -> None:
                     await ben.sit()
                     view = await anna.wait_for(lambda view: view.sessions)
                     assert sorted(view.voters) == ["Anna", "Ben"]
+
+
+async def test_joined_node_bets_only_with_computers_that_it_found_or_has_approved():
+    async with local_table(3) as players, join_table(players[0].invite, "Anna") as anna:
+        session = await anna.sit()
+        await session.bet("field 10")
+        await anna.wait_for(lambda view: view.own.votes)
+        async with join_table(players[0].invite, "Max", votes=False):
+            await anna.wait_for(lambda view: view.unapproved)
+            for make_bet in session.bet, session.command:
+                with pytest.raises(RefusedError, match=r"approve Max, .*`Player\.approve`"):
+                    await make_bet("pass 10")
+            await session.command("down field")
+            with pytest.raises(RefusedError, match="no computer named 'Moritz'"):
+                await anna.approve("Max", "Moritz")
+            assert (await anna.view()).unapproved
+            await anna.approve()
+            await session.bet("pass 10")
+
+
+@pytest.mark.parametrize("approves_newcomers", [False, True])
+async def test_host_cannot_bring_computers_past_a_joined_node(approves_newcomers):
+    async def bring(invite):
+        async with join_table(invite, "Max"):
+            await trio.sleep_forever()
+
+    async with (
+        host_table("Ben", seats=2) as ben,
+        join_table(ben.invite, "Anna", approves_newcomers=approves_newcomers) as anna,
+        trio.open_nursery() as nursery,
+    ):
+        nursery.start_soon(bring, ben.invite)
+        if not approves_newcomers:
+            await anna.wait_for(lambda view: view.join_requests)
+            await trio.sleep(10)
+            assert len((await anna.view()).players) == 2
+            await anna.approve("Max")
+        await anna.wait_for(lambda view: len(view.voters) == 3)
+        await (await anna.sit()).bet("pass 10")
+        nursery.cancel_scope.cancel()
 
 
 async def test_latecomers_join_through_any_member_and_vote_only_if_they_ask() -> None:

@@ -11,7 +11,14 @@ from msgspec.structs import replace
 
 from consensus.encoding import digest
 from node.control.control import Control
-from node.control.requests import AgreeToLobby, DecideRequest, GetInvite, NextGame, StartGame
+from node.control.requests import (
+    AgreeToLobby,
+    ApproveComputers,
+    DecideRequest,
+    GetInvite,
+    NextGame,
+    StartGame,
+)
 from node.errors import NoTableError, OperatorError
 from node.game.operations import Roll
 from node.game.params import TIMER_MS_MAX, GameParams, encode_params
@@ -103,6 +110,11 @@ class Player:
         view = await self.view(lambda view: any(r.name == name for r in view.join_requests))
         (request,) = (request for request in view.join_requests if request.name == name)
         await self.control.call(DecideRequest(request.id, "approve"))
+
+    async def approve_computers(self):
+        """Answer the question about the computers that are already at the table."""
+        view = await self.view(lambda view: view.unapproved)
+        await self.control.call(ApproveComputers(tuple(each.key for each in view.unapproved)))
 
     async def agree(self) -> None:
         """Click on the next game that the screen offers."""

@@ -539,16 +539,24 @@ def test_phone_takes_over_a_seat_only_by_clicks_and_even_at_a_locked_table() -> 
     assert "removed" in ann.ask("Gina", 1)
 
 
-@pytest.mark.parametrize("approves", Approves)
+@pytest.mark.parametrize(
+    ("approves", "count"),
+    [
+        (Approves.NOBODY, 0),
+        (Approves.INVITED_PHONES, 0),
+        (Approves.INVITED, 1),
+        (Approves.EVERYONE, 2),
+    ],
+)
 def test_option_clicks_for_nobody_or_the_invited_or_everyone(
-    ann: Approver, approves: Approves
+    ann: Approver, approves: Approves, count: int
 ) -> None:
     ann.admission.approves = approves
     ann.ask("Nearby", invited=False)
     ann.ask("Bob")
     ann.ask("Mal")
     ann.roster = ann.roster.remove([entry("Mal")])
-    assert ann.admission.approved_by_option(ann.facts) == [entry("Bob"), entry("Nearby")][:approves]
+    assert ann.admission.approved_by_option(ann.facts) == [entry("Bob"), entry("Nearby")][:count]
 
 
 def test_unknown_key_under_a_known_name_is_pointed_out(ann: Approver) -> None:

@@ -82,7 +82,10 @@ async def test_remove_approves_no_device_that_the_removed_player_admitted(
         driver.step()
         if has_accomplice:
             assert not table_of(ann).member.next_game.has_agreed
-            assert "Not yet approved by you: Eve." in english(table_of(ann).member.next_game.notes)
+            assert (
+                "You have not approved the computer Eve. It could help to choose the dice."
+                in english(table_of(ann).member.next_game.notes)
+            )
         else:
             await until(lambda: driver.next_table is not None)
         assert driver.group.roster.entries == ()

@@ -73,6 +73,40 @@ def approved_by(player: Player) -> set[str]:
 def two_founders(monkeypatch: pytest.MonkeyPatch) -> None:
     """Let a lobby with two seats wait for Start, as one with the most seats does."""
     monkeypatch.setattr("node.group.autopilot.autopilot.MEMBERS_MAX", 2)
+    monkeypatch.setattr("node.group.next_table.lobby.MEMBERS_MAX", 2)
+
+
+async def test_ready_approves_no_latecomer_in_a_lobby_that_could_be_larger(tmp_path):
+    async with party(tmp_path) as group:
+        ann, bob, _ = await full_lobby(group)
+        await trio.sleep(2)  # The host's node forwards Cy's request, and presses Start.
+        agreement = (await bob.lobby()).agreement
+        assert Text("note_strangers", {"names": ("Ann",)}) in agreement.notes
+        await bob.control.call(AgreeToLobby(agreement.shown))
+        await together(ann, bob)
+        assert approved_by(bob) == {"Ann"}
+        view = await bob.view(lambda view: view.join_requests)
+        assert [(each.name, each.approved) for each in view.join_requests] == [("Cy", False)]
+
+
+@pytest.mark.usefixtures("two_founders")
+async def test_confirming_fewer_founders_approves_no_latecomer(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.group.autopilot.autopilot.MEMBERS_MAX", 3)
+    monkeypatch.setattr("node.group.next_table.lobby.MEMBERS_MAX", 3)
+    async with party(tmp_path) as group:
+        ann, bob, ghost = [await group.player(name) for name in ("Ann", "Bob", "Ghost")]
+        link = await ann.host(replace(PLAN, seats=3))
+        for player in bob, ghost:
+            player.join(link)
+            await player.lobby()
+        await waiting_for_start(group, "Cy", link)
+        await bob.control.call(AgreeToLobby((await bob.lobby(naming("Cy"))).agreement.shown))
+        shown = (await ann.lobby(naming("Cy"))).agreement.shown
+        await ann.control.call(StartGame(shown, ("Ghost",)))
+        agreement = (await bob.lobby(lambda lobby: lobby.agreement.must_confirm)).agreement
+        await bob.control.call(AgreeToLobby(agreement.shown))
+        await together(ann, bob)
+        assert approved_by(bob) == {"Ann"}
 
 
 @pytest.mark.usefixtures("two_founders")
@@ -131,7 +165,10 @@ async def test_leaving_a_founder_out_of_a_first_table_seats_no_latecomer(tmp_pat
         assert len(table_of(ann).runtime.table.descriptor.members) == 1
 
 
-async def test_click_that_nobody_has_seen_approves_no_latecomer(tmp_path: Path) -> None:
+async def test_click_that_nobody_has_seen_approves_no_latecomer(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.group.next_table.lobby.MEMBERS_MAX", 2)
     async with party(tmp_path) as group:
         ann, bob, cy = await full_lobby(group)  # The host's node has pressed Start by itself.
         await bob.control.call(AgreeToLobby((await bob.lobby(naming("Cy"))).agreement.shown))
@@ -142,8 +179,10 @@ async def test_click_that_nobody_has_seen_approves_no_latecomer(tmp_path: Path) 
 
 
 async def test_host_cannot_forward_a_forgery_a_phone_or_a_double_as_a_latecomer(
-    tmp_path: Path,
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    monkeypatch.setattr("node.group.next_table.lobby.MEMBERS_MAX", 2)
+
     def request(number: int, name: str, guest: int = 0, group: bytes = GROUP) -> SignedRequest:
         join = Join(member_of(KEYS[number], name), guest)
         return SignedRequest(sign_join(KEYS[number], lobby_id_of(group), join))
@@ -259,6 +298,7 @@ async def test_latecomers_who_click_first_follow_with_their_stacks(
     async with party(tmp_path) as group:
         players = await crowded_table(group, monkeypatch, count)
         last = players[-1]
+        await last.approve_computers()
         await last.control.submit((Sit(0), PlaceBet(0, 1, 0, 10)))
         await last.view(lambda view: view.own.bets)
         while (view := await last.view()).own.bets:
@@ -344,6 +384,7 @@ async def test_validators_found_the_continued_game_and_a_follower_keeps_its_bet(
     async with party(tmp_path) as group:
         *staying, y, z = await crowded_table(group, monkeypatch, 7, followers=3)
         late = staying[2]
+        await late.approve_computers()
         await late.control.submit((Sit(0), PlaceBet(0, 1, 0, 10)))
         before = await late.view(lambda view: view.own.bets)
         for player in (y, z):

@@ -213,7 +213,7 @@ async def test_player_who_missed_a_newcomer_needs_one_click(tmp_path: Path) -> N
         voters = "Only Ann, Bob, Cy and Dee vote now. Any computer can later."
         assert english((await ann.view()).next_game.notes) == (voters,)
         assert english((await cy.view()).next_game.notes) == (
-            "Not yet approved by you: Eve.",
+            "You have not approved the computer Eve. It could help to choose the dice.",
             voters,
         )
         for player in (ann, bob, cy, dee, eve):

@@ -146,7 +146,7 @@ def test_others_agree_to_a_removal_at_a_table_of_three_with_one_click(
         press(anna.get_by_role("dialog"), name)
     shows(anna, "you continue at a new one with Ben.")
     confirm(anna, "Remove")
-    shows(anna, "Not yet approved by you: Ben.")  # This table was stored without rosters.
+    shows(anna, "You have not approved the computer Ben.")  # This table was stored without rosters.
     press(anna, "Continue")
     shows(ben, "Anna chose to continue")
     shows(ben, "Anna has removed Carla.")

@@ -1,6 +1,7 @@
 /** @file Describes a bet, and says why it is closed. */
 
-import { errorText, formatNames, nodeText } from "../lib/format.js";
+import { errorText, formatAllNames, formatNames, nodeText } from "../lib/format.js";
+import { isOwner } from "../lib/viewer.js";
 import { hasText, inEnglish, t } from "../texts/catalog.js";
 
 /**
@@ -52,7 +53,7 @@ export const betTitle = (game, name) =>
   ((game.view.match && plainBet(game, name)) || describeBet(game, name))[0];
 
 /**
- * Return why the viewer cannot place any bet now, or "" if betting is open.
+ * Return why the viewer can neither place a bet nor take one down now, or "".
  *
  * @param {Game} game
  */
@@ -74,13 +75,27 @@ export function blockedReason(game) {
 }
 
 /**
+ * Return why the viewer cannot place any bet now, or "" if betting is open.
+ *
+ * @param {Game} game
+ */
+export const noBetsReason = (game) => blockedReason(game) || approvalReason(game);
+
+/** Return that the node takes no bet before its player approves a computer. @param {Game} game */
+function approvalReason({ view }) {
+  if (!view.unapproved.length) return "";
+  const names = formatAllNames(view.unapproved.map(({ name }) => name));
+  return t(isOwner ? "node.bet_needs_approval" : "node.bet_needs_host_approval", { names });
+}
+
+/**
  * Return why the viewer cannot add chips to the named bet now, or "" if the bet is open.
  *
  * @param {Game} game
  * @param {string} name
  */
 export function closedReason(game, name) {
-  if (blockedReason(game)) return blockedReason(game);
+  if (noBetsReason(game)) return noBetsReason(game);
   const { closed_reason: reason, max_bet: max } = /** @type {BettingArea} */ (game.areas.get(name));
   if (reason && max) return t("table.maxBet", { n: max });
   if (reason && game.view.match) return t("plain.refused.bet");

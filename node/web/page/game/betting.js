@@ -13,7 +13,7 @@ import {
   roundStake,
   totalStake,
 } from "./amounts.js";
-import { betTitle, blockedReason, closedReason } from "./bets.js";
+import { betTitle, closedReason, noBetsReason } from "./bets.js";
 import { feedback } from "./feedback.js";
 import { op, submit } from "./operations.js";
 
@@ -168,7 +168,7 @@ export function placeBet(name, amount, title = betTitle(game, name)) {
 export function placeCombination(combination) {
   const stakes = combinationStakes(combination, betting.chip);
   const n = totalStake(stakes);
-  const reason = blockedReason(game) || errorText(combination.closed_reason);
+  const reason = noBetsReason(game) || errorText(combination.closed_reason);
   if (reason) return feedback.say(reason);
   if (n > availableChips(game)) return feedback.say(t("table.notEnoughChips"));
   feedback.say(t("table.placed", { n, bet: inEnglish(combination.title) }));
@@ -201,7 +201,7 @@ export function takeDown(name, amount = Infinity) {
 }
 
 export function repeatBets() {
-  if (blockedReason(game)) return feedback.say(blockedReason(game));
+  if (noBetsReason(game)) return feedback.say(noBetsReason(game));
   const bets = repeatableBets(game);
   if (!bets.length) feedback.say(t("table.nothingToRepeat"));
   for (const [name, n] of bets) placeBet(name, n);

@@ -97,6 +97,9 @@ export function buildGame(state) {
     betControls: new Map(state.bet_controls.map((control) => [control.name, control])),
     myBets: me ? stakesOf(me) : {},
     validators: view.players.filter((player) => player.votes).map((player) => player.name),
+    computers: view.players
+      .filter((player) => player.votes || !(player.guest || player.removed || player.cheated))
+      .map((player) => player.name),
     validatorSet: {
       epoch: view.epoch,
       names: view.validator_slots.map((slot) => view.players[slot].name),

@@ -1,6 +1,7 @@
 /** @file Chooses the player's next step from the game model. */
 
 import { formatNames, shortName } from "../lib/format.js";
+import { isOwner } from "../lib/viewer.js";
 import { msUntil } from "../net/clock.js";
 import { hasText, t } from "../texts/catalog.js";
 import { availableChips, canAffordBet, repeatableBets, suggestedStake } from "./amounts.js";
@@ -63,7 +64,20 @@ export function nextStep(game, ui) {
   if (game.view.paused_by && game.mayModerate) return ["resume"];
   if (game.isBeingSeated) return ["seating"];
   if (!game.isSeated) return ["sit", { caption: stackText(game) }];
-  return bettingStep(game, ui);
+  const next = bettingStep(game, ui);
+  return game.view.unapproved.length ? approvalStep(game, next) : next;
+}
+
+/**
+ * Say why the viewer cannot bet, and keep the step that the other players may be waiting for.
+ *
+ * @param {Game} game
+ * @param {NextStep} usual
+ * @returns {NextStep}
+ */
+function approvalStep(game, [step, , secondary]) {
+  const throwStep = [step, secondary].find((each) => THROW_STEPS.includes(each));
+  return [isOwner ? "mustApprove" : "hostMustApprove", {}, throwStep || (!game.isReady && "ready")];
 }
 
 /** A match shows a score instead. @param {Game} game */

@@ -37,6 +37,9 @@ export function shortName(name) {
 export const LISTED_MAX = 16;
 const CROWD_NAMES = 3;
 
+/** Join the full names of members, however many there are. @param {string[]} names */
+export const formatAllNames = (names) => formatList(names.map(memberName));
+
 /**
  * Join the names of players. A crowd is shortened to "a, b, c and 997 others".
  *
@@ -44,7 +47,7 @@ const CROWD_NAMES = 3;
  * @param {number} count The number of players, if `names` has only some of them.
  */
 export function formatNames(names, count = names.length) {
-  if (count <= Math.min(LISTED_MAX, names.length)) return formatList(names.map(memberName));
+  if (count <= Math.min(LISTED_MAX, names.length)) return formatAllNames(names);
   const named = names.slice(0, CROWD_NAMES).map(memberName);
   return formatList([...named, t("format.others", { count: count - named.length })]);
 }
@@ -114,6 +117,8 @@ export const refusalOf = ({ refused, text }) => (refused ? errorText(text ?? ref
 
 /**
  * Return the name of the person whose computer is the member `name`, as in "Anna (table)".
+ *
+ * Any computer can take such a name, so use this only for the one whose link the viewer has opened.
  *
  * @param {string} name
  */

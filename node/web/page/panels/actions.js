@@ -1,7 +1,7 @@
 /** @file What the controls send to the node, and the questions that they ask first. */
 
 import { op, submit } from "../game/operations.js";
-import { formatNames, ownerName, refusalOf } from "../lib/format.js";
+import { formatNames, refusalOf } from "../lib/format.js";
 import { sessionStorage } from "../lib/storage.js";
 import { app, game } from "../lib/store.js";
 import { isOwner, isPublicAddress } from "../lib/viewer.js";
@@ -103,7 +103,6 @@ export async function remove(player) {
   const tables = game.members.filter((member) => member.is_table).length;
   const values = {
     name,
-    owner: ownerName(name),
     votes: votesNeeded(),
     others: formatNames(others, game.playerCount + tables - 2),
     house: game.validators.length === 2 ? t("panels.stalled.alone") : "",

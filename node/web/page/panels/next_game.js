@@ -1,6 +1,6 @@
 /** @file The way to the next table: the dialog of a stalled game, and Play again. */
 
-import { formatList, formatNames, nodeText, ownerName } from "../lib/format.js";
+import { formatList, formatNames, nodeText } from "../lib/format.js";
 import { game } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
 import { playHere } from "../net/tabs.js";
@@ -53,10 +53,7 @@ function offerControls({ names, terms, is_finished: isFinished, is_asking: isAsk
   const refusal = t(isFinished ? "panels.next.declineResult" : "panels.next.declineOffer");
   const decline = h("button.secondary", { onclick: declineOffer }, refusal);
   const count = names.length;
-  if (isAsking) {
-    const owners = formatNames(names.map(ownerName));
-    return [statusLine(t("panels.next.asking", { name: owners, count })), decline];
-  }
+  if (isAsking) return [statusLine(t("panels.next.asking", { name, count })), decline];
   return [
     statusLine(t(isFinished ? "panels.next.finished" : "panels.next.moved", { name, count })),
     h("p", terms.map(nodeText).join(" ")),
@@ -102,7 +99,9 @@ function controls(choices) {
   if (next.terms.length && next.consequences.length && !next.is_roll_held)
     answers.push({ prefix: "panels.stalled.continue" });
   // The devices are listed only if there are other computers than the screen names anyway.
-  const ownComputers = game.members.filter(({ guest }) => !guest).map(({ name }) => name);
+  const ownComputers = game.members
+    .filter(({ guest, is_ranked: isRanked, name }) => !guest && (isRanked || name === game.myName))
+    .map(({ name }) => name);
   const listed = [...(game.view.ended ? ownComputers : next.dealers), ...next.phones];
   const hasDeclined = next.declined.length > 0;
   return [

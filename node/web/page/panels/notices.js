@@ -1,6 +1,6 @@
 /** @file Notices that appear on every screen: join requests, votes, and the node's warnings. */
 
-import { formatList, formatNames, memberName, nodeText } from "../lib/format.js";
+import { formatAllNames, formatList, formatNames, memberName, nodeText } from "../lib/format.js";
 import { game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
 import { t } from "../texts/catalog.js";
@@ -69,6 +69,27 @@ function requestNotice(request) {
   };
 }
 
+/**
+ * Return the question that stays until the player has approved every computer, or has left.
+ *
+ * @param {Api<"UnapprovedComputer">[]} computers
+ * @returns {Notice}
+ */
+function approvalNotice(computers) {
+  const keys = computers.map(({ key }) => key);
+  const names = formatAllNames(computers.map(({ name }) => name));
+  const count = keys.length;
+  return {
+    key: `approve ${keys}`,
+    text: `${t("node.note_unapproved", { names, count })} ${t("node.unapproved_bets")}`,
+    isUrgent: true,
+    isQuestion: true,
+    needsConfirmation: true,
+    accept: [t("panels.notices.approve"), () => actions.post("computers/approve", { keys })],
+    refuse: [t("panels.players.leave"), actions.leave],
+  };
+}
+
 /** @param {Api<"MotionView">} motion @returns {Notice} */
 function motionNotice(motion) {
   const { kind, removes, guests, approvers, needed } = motion;
@@ -118,6 +139,7 @@ function* allNotices() {
     yield { key: "minority", text, accept: [t("panels.notices.options"), openStalled] };
   }
   if (view.ended || game.waitingFor.length || game.isRemoved) return; // No vote could take effect.
+  if (view.unapproved.length) yield approvalNotice(view.unapproved);
   // What the node approves by itself needs no notice.
   /** @param {Api<"JoinRequestView">} request */
   const isShown = ({ id, approved }) => !approved || actions.approvedByClick.has(id);

@@ -1,7 +1,7 @@
 /** @file The players sheet: everyone's chips, and the controls that run the table. */
 
 import { op, submit } from "../game/operations.js";
-import { chips, memberName, nodeText, ordinal, ownerName, signed } from "../lib/format.js";
+import { chips, formatAllNames, memberName, nodeText, ordinal, signed } from "../lib/format.js";
 import { app, game, redraw } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
 import { request } from "../net/api.js";
@@ -142,11 +142,7 @@ function playerRow(player, index, rank = 0) {
   // Such as the computer that is used as the table, whose owner plays by phone.
   const plays = player.seated || net || player.bets.length || (isMe && !player.is_table);
   const onlyServes = !player.guest && !plays;
-  const label = onlyServes
-    ? t("panels.players.computerOf", { name: ownerName(player.name) })
-    : isMe
-      ? t("panels.players.you", player)
-      : memberName(player.name);
+  const label = isMe && plays ? t("panels.players.you", player) : memberName(player.name);
   const summary = [
     avatar(player.name, player.color),
     h(
@@ -263,6 +259,13 @@ function tableControls() {
   ];
 }
 
+/** Return the sentence that counts and names all computers that vote, or could take a vote. */
+export const computersText = () =>
+  t("panels.players.computers", {
+    count: game.computers.length,
+    names: formatAllNames(game.computers),
+  });
+
 function playersSheet() {
   if (game.isCrowd) search();
   const rows = game.isCrowd
@@ -282,6 +285,7 @@ function playersSheet() {
       addressList(game.view.addresses, mayModerate() ? votesNeeded() : t("panels.confirm.noVote")),
       game.isCrowd && searchControls(state.query, state.found.total ?? 0, notice),
       h("ul.roster", rows),
+      game.computers.length > 1 && h("p.computers", computersText()),
       removedList(game.view.removed_names.filter((name) => !isNameUnderVote(name))),
     ),
     h(

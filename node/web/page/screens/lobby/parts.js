@@ -1,7 +1,7 @@
 /** @file The parts that the lobby's screens share. */
 
 import { addOn } from "../../lib/add_on.js";
-import { LISTED_MAX, nodeText, ownerName } from "../../lib/format.js";
+import { LISTED_MAX, memberName, nodeText, ownerName } from "../../lib/format.js";
 import { localStorage } from "../../lib/storage.js";
 import { redraw } from "../../lib/store.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
@@ -51,7 +51,7 @@ export function arrivals({ players, you, addresses, is_table: isTable, is_host: 
       "li",
       avatar(name, index),
       rowText(
-        (isHost ? index === 0 : name === you) ? t("lobby.you", { name }) : name,
+        (isHost ? index === 0 : name === you) ? t("lobby.you", { name }) : memberName(name),
         // Everybody sees the table's screen, so it shows no address.
         isLatecomer ? t("lobby.latecomer") : !isTable && sharedAddress(addresses, name),
         nodeText(note),
@@ -60,9 +60,10 @@ export function arrivals({ players, you, addresses, is_table: isTable, is_host: 
       h("small.device", icon(kind === "phone" ? "phone" : "laptop"), t(`lobby.kind.${kind}`)),
       decline?.({ name, request }),
     );
-  const entries = [...players.entries()].slice(Number(isTable));
-  if (isTable && isHost) entries.reverse(); // Whoever has just joined looks for their name.
-  const count = playerCount(entries.length);
+  const isOwnTable = isTable && isHost;
+  const entries = [...players.entries()].slice(Number(isOwnTable));
+  if (isOwnTable) entries.reverse(); // Whoever has just joined looks for their name.
+  const count = playerCount(players.length - Number(isTable));
   if (entries.length <= LISTED_MAX)
     return [h("h2", { "aria-live": "polite" }, count), h("ul.list arrivals", entries.map(row))];
   const text = query.search.toLowerCase();

@@ -1,7 +1,7 @@
 /** @file The finale's offer to a player who is behind: the smallest bet that can win the match. */
 
 import { betToWin } from "../../game/amounts.js";
-import { betTitle, blockedReason } from "../../game/bets.js";
+import { betTitle, noBetsReason } from "../../game/bets.js";
 import { betting, placeBet } from "../../game/betting.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
 import { game, redraw } from "../../lib/store.js";
@@ -44,7 +44,7 @@ export function betToWinItem({ name, amount, total }) {
       "button",
       {
         id: "bet-to-win",
-        "aria-disabled": isGuarded || blockedReason(game) ? "true" : null,
+        "aria-disabled": isGuarded || noBetsReason(game) ? "true" : null,
         onclick,
       },
       h("strong", t("plain.betToWin", { n: amount, total })),

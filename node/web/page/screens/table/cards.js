@@ -1,7 +1,7 @@
 /** @file A match for a player: the score, what the next roll can do, and the three cards. */
 
 import { cardRemedy, cardStake, profit } from "../../game/amounts.js";
-import { betTitle, blockedReason, plainBet } from "../../game/bets.js";
+import { betTitle, blockedReason, noBetsReason, plainBet } from "../../game/bets.js";
 import { betting, placeBet, takeDown } from "../../game/betting.js";
 import { handDetail, handName } from "../../game/hands.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
@@ -57,7 +57,7 @@ function card(name) {
   const remedy = n ? "" : cardRemedy(game, name, removableBets());
   const limit = remedy && t(`plain.noBet.${remedy}.label`);
   const advice = remedy && remedy !== "topUp" && t(`plain.noBet.${remedy}.hint`);
-  const refusal = blockedReason(game) || (advice && `${titleOf(name)}: ${advice}`);
+  const refusal = noBetsReason(game) || (advice && `${titleOf(name)}: ${advice}`);
   const act = () => (n ? placeBet(name, n, titleOf(name)) : rebuy());
   const isGuarded = Boolean(cards.guardTimer);
   const wins = t(area.win ? "table.odds.wins" : "plain.winsAtLeast", { n: profit(area, n) || n });

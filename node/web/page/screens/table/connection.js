@@ -18,7 +18,7 @@ import {
 } from "../../game/checks.js";
 import { detectShooterChange } from "../../game/model.js";
 import { dropOutbox, op, submit } from "../../game/operations.js";
-import { ownerName } from "../../lib/format.js";
+import { memberName } from "../../lib/format.js";
 import { game, redraw, setGame } from "../../lib/store.js";
 import { hasControls, isBigScreen, isOwner, isTableScreen } from "../../lib/viewer.js";
 import * as guest from "../../net/guest.js";
@@ -49,7 +49,7 @@ const hasGuestKey = !isOwner && hasControls;
 /** Return the notice that the page uses another member's guest server, or "". */
 export function failoverNotice() {
   if (connection.failedHost === null) return "";
-  const names = { previous: ownerName(connection.failedHost), name: ownerName(game.host) };
+  const names = { previous: memberName(connection.failedHost), name: memberName(game.host) };
   const notice = t("table.failedOver", names);
   return isDirect ? `${notice} ${t("table.doNotReload")}` : notice;
 }

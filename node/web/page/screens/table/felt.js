@@ -1,7 +1,7 @@
 /** @file Draws the betting areas with everyone's chips. */
 
 import { FIELD_NUMBERS } from "../../game/amounts.js";
-import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
+import { blockedReason, closedReason, describeBet, noBetsReason } from "../../game/bets.js";
 import { betting, placeCombination } from "../../game/betting.js";
 import { areaOf, BOX_NUMBERS, lineOddsBet } from "../../game/model.js";
 import { nodeText, signed } from "../../lib/format.js";
@@ -356,7 +356,7 @@ const groupSection = (key, buttons, heading = "h2", style = key) =>
 /** @param {Combination} combination */
 export const combinationProperties = (combination) => ({
   onclick: () => placeCombination(combination),
-  "aria-disabled": combination.closed_reason || blockedReason(game) ? "true" : null,
+  "aria-disabled": combination.closed_reason || noBetsReason(game) ? "true" : null,
 });
 
 /** Return the hardways and the one-roll bets, which a computer shows beside the felt. */

@@ -4,7 +4,7 @@ import { describeBet } from "../../game/bets.js";
 import { rollCall } from "../../game/calls.js";
 import { checkListedRoll, historyRolls, rollKey } from "../../game/checks.js";
 import { netsOf, topWins } from "../../game/rolls.js";
-import { formatList, memberName, ownerName, signed } from "../../lib/format.js";
+import { formatList, memberName, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
 import { isBigScreen } from "../../lib/viewer.js";
@@ -20,7 +20,7 @@ import { state } from "./state.js";
 
 /** @param {string} name */
 const rolledBy = (name) =>
-  name ? t("table.rolledBy", { name: ownerName(name) }) : t("table.rolledByHouse");
+  name ? t("table.rolledBy", { name: memberName(name) }) : t("table.rolledByHouse");
 
 /**
  * Return what the page has checked about a roll, or that it could not check.
@@ -32,7 +32,7 @@ const rolledBy = (name) =>
 function checkText(game, roll, validity) {
   const net = signed(new Map(netsOf(roll)).get(game.view.me) ?? 0);
   if (validity === null && game.hasUnknownDealers) return t("table.trust.unknown.title");
-  if (validity === null) return t("table.notVerified", { name: ownerName(game.host) });
+  if (validity === null) return t("table.notVerified", { name: memberName(game.host) });
   if (validity === true)
     return game.view.me < 0 ? t("table.verifiedDice") : t("table.verified", { net });
   return validity && rolledBy(validity.house);
@@ -163,7 +163,7 @@ export function fairnessSection(game, number) {
     entry.status && t(`table.fairness.${entry.status}`, { dice: formatList(dice ?? []) });
   return [
     h("h3", t("table.fairness.title")),
-    isSourceKnown && h("p", t(`table.fairness.${source}`, { name: ownerName(house ?? "") })),
+    isSourceKnown && h("p", t(`table.fairness.${source}`, { name: memberName(house ?? "") })),
     dice &&
       h("div.secrets hbox", h("ul", entry.secrets.map(secretItem)), h("div.dice", drawDice(dice))),
     entry.proof && primaryButton([t("table.fairness.verify")], { onclick: verify }),

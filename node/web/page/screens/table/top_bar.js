@@ -12,7 +12,7 @@ import { bigScreenUrl, isOutside, isOwner } from "../../lib/viewer.js";
 import { howToPlay } from "../../panels/help.js";
 import { openInvite } from "../../panels/invite.js";
 import { urgentNotices } from "../../panels/notices.js";
-import { openPlayers, setTrustButton } from "../../panels/players.js";
+import { computersText, openPlayers, setTrustButton } from "../../panels/players.js";
 import { t } from "../../texts/catalog.js";
 import { muteButton } from "../../ui/cues.js";
 import { openSheet } from "../../ui/dialog.js";
@@ -91,7 +91,8 @@ function trustSheet() {
   const { receipt } = betting;
   const { operationValidity } = checks;
   const [level, values] = trustLevel(game);
-  const origin = { name: ownerName(game.host), pageHost, site: location.host };
+  const name = game.host === state.connection.pageHost ? pageHost : memberName(game.host);
+  const origin = { name, pageHost, site: location.host };
   const pageRisk = t(isOutside ? "table.trust.publicPage" : "table.trust.localPage", origin);
   const guestSection = !isOwner && [
     h("p", addOn?.trustText(origin) ?? `${t("table.trust.guest", origin)} ${pageRisk}`),
@@ -100,6 +101,7 @@ function trustSheet() {
   return [
     t(`table.trust.${level}.title`, values),
     h("p", t(`table.trust.${level}.text`, values)),
+    game.computers.length > 1 && level !== "unknown" && h("p", computersText()),
     game.startHeight > 0 && level !== "unknown" && h("p", dealersText(game)),
     guestSection,
     game.view.rolls ? fairnessSection(game, game.view.rolls) : h("p", t("table.fairness.noRolls")),
@@ -128,7 +130,7 @@ function trustLevel(game) {
   if (game.hasUnknownDealers) return ["unknown", {}];
   if (game.waitingFor.length)
     return ["paused", { name: formatNames(game.waitingFor), online, count }];
-  if (count === 1) return ["house", { name: memberName(names[0]), owner: ownerName(names[0]) }];
+  if (count === 1) return ["house", { name: memberName(names[0]) }];
   if (game.view.has_one_operator) return ["operator", {}];
   return [count < 4 ? "unanimous" : "quorum", { online, count }];
 }
