@@ -340,8 +340,7 @@ class Node:
             is_enabled = request.over(options).over(config.internet).enabled
             if not (has_relays if is_enabled is None else is_enabled):
                 raise OperatorError(
-                    "you hide your IP address from this group, so you can play with it only over "
-                    "the internet",
+                    Text("hidden_needs_internet"),
                     hint="add --internet or --relay, or show your address with --direct",
                 )
         return replace(options, relay_only=choice)

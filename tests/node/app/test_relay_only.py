@@ -22,7 +22,7 @@ __all__ = ["apps"]
 pytestmark = pytest.mark.slow
 
 HIDDEN, DIRECT = InternetOptions(relay_only=True), InternetOptions(relay_only=False)
-REFUSAL = "you hide your IP address from this group"
+REFUSAL = "hide your IP address from this group"
 
 
 @pytest.fixture(autouse=True)
