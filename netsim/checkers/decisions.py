@@ -11,6 +11,7 @@ from typing import NoReturn
 
 import msgspec
 
+from netsim.checkers.consent import person_of
 from netsim.checkers.invariants import InvariantViolationError
 
 
@@ -29,11 +30,12 @@ class Fact(enum.Enum):
     DELETED = "the game {} is deleted"
     PLAYING = "the app returns to its game when it starts"
     HOSTING = "the app reopens its lobby when it starts"
+    NO_VOTE = "the node runs with --no-vote"
 
 
 _FOR_ALL_GROUPS = (
     Fact.IS_TABLE, Fact.OWNER_STARTS, Fact.CONFIRMED, Fact.REJECTED, Fact.DELETED, Fact.PLAYING,
-    Fact.HOSTING,
+    Fact.HOSTING, Fact.NO_VOTE,
 )  # fmt: skip
 
 
@@ -50,11 +52,14 @@ class Decisions:
 
     Attributes:
         group: The id of the group whose lobby or table the node has last shown, in hexadecimal.
+        withdrawn: The people whose approval the player has taken back since the node opened its
+            table. It lasts there until the table has removed them.
     """
 
     def __init__(self, node: int) -> None:
         """Start with no decision by the player at `node`."""
         self.group = ""
+        self.withdrawn: set[str] = set()
         self._node = node
         self._facts: dict[tuple[Fact, str], dict[str, bool | None]] = {}
 
@@ -71,6 +76,9 @@ class Decisions:
 
     def record(self, decision: Decision) -> None:
         """Record a decision that has taken effect."""
+        is_withdrawal = decision.fact is Fact.APPROVED and decision.holds is False
+        if is_withdrawal and self.holds(Fact.APPROVED, decision.subject) is not False:
+            self.withdrawn.add(person_of(decision.subject))
         self._about(decision.fact)[decision.subject] = decision.holds
 
     def allow(self, decision: Decision) -> None:

@@ -28,6 +28,7 @@ RULES = {
     "pause": "A paused table does not roll, and only a sole validator pauses twice before a roll.",
     "consent": "A node signs and votes at a table only with its player's click, one for each.",
     "decision": "A node does what its player has decided and no more, also after a restart.",
+    "approval": "A node takes no new bet beside a computer that its player has not approved.",
     "split": "After healing, the branches of a game unite, and a lone node joins the others.",
     "standings": "Nodes at one table reach equal standings, which match the independent ledger.",
     "screen": "What a page states or forecasts matches the ledger, is current, and is no secret.",

@@ -10,6 +10,7 @@ USUAL_BUTTONS: Mapping[str, str] = {
     "start-by-phone": "Tap Start now on the first phone, at a computer that is the table.",
     "again": "Tap Again on a phone, on the podium of such a computer.",
     "approve": "Let an applicant in.",
+    "approve-computers": "Approve the computers at the table, so that the node takes bets again.",
     "allow-phones": "Start to serve phones.",
     "resume": "Return from Home to an unfinished game.",
     "sit": "Take a seat.",

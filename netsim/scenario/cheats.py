@@ -17,3 +17,4 @@ Tactic: TypeAlias = Literal[
     "store", "call", "in-turn", "hold-dice", "equivocate", "show-some", "own-blocks", "silent",
     "repeat",
 ]  # fmt: skip
+VotePlan: TypeAlias = Literal["at-once", "later", "never"]

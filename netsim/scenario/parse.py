@@ -31,6 +31,7 @@ from netsim.scenario.schema import (
     SCENARIO_CHARS_MAX,
     SCRIPTED,
     TABLE_MAX,
+    Accomplices,
     BlackHole,
     Button,
     Cheat,
@@ -275,9 +276,9 @@ def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield "$.workload.whims", f"{whim!r} is not one of {', '.join(WHIMS)}"
     if workload.whims and {*workload.buttons} != {*get_args(Button)}:
         yield "$.workload.whims", f"whims need the buttons {', '.join(get_args(Button))}"
-    has_losses = any(isinstance(fault, LostComputer) for fault in scenario.fault)
-    if has_losses and not (scenario.table.unattended or {*workload.buttons} == {*get_args(Button)}):
-        yield "$.workload", f"a lost-computer needs the buttons {', '.join(get_args(Button))}"
+    loss = next((f.tag for f in scenario.fault if isinstance(f, LostComputer | Accomplices)), None)
+    if loss and not (scenario.table.unattended or {*workload.buttons} == {*get_args(Button)}):
+        yield "$.workload", f"the fault {loss} needs the buttons {', '.join(get_args(Button))}"
     count = scenario.player_count
     for name in workload.players[count:]:
         if name not in workload.players[:count]:
@@ -310,7 +311,9 @@ def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
     yield from _validate_faults(scenario)
 
 
-_PARTY_FAULTS = (ClosedLid, LostComputer, PhoneFault, Distraction, GateCrasher, FaultyFounder)
+_PARTY_FAULTS = (
+    ClosedLid, LostComputer, PhoneFault, Distraction, GateCrasher, FaultyFounder, Accomplices,
+)  # fmt: skip
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
     "node": (
         *NETWORK_FAULTS, Crash, Pause, SlowHost, ClockStep, VersionChange, RelayFault,

@@ -58,6 +58,7 @@ def reachable_counters(scenario: s.Scenario) -> set[str]:
         (has(s.PhoneOffline), "phone_outages"),
         (has(s.PhoneReload), "phone_reloads"),
         (has(s.GateCrasher), "gate_crashers"),
+        (has(s.Accomplices), "accomplices_seated bets_withheld"),
         (has(s.Pause), "pauses"),
         (has(s.Partition), "partitions"),
         (has(s.Reset), "resets"),

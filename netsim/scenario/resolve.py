@@ -34,7 +34,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
     s.Meddle, s.Censor, s.FaultyForwarder, s.PhoneFlood, s.ClosedLid, s.PhoneOffline,
     s.PhoneReload, s.Distraction, s.GateCrasher, s.FaultyFounder, s.FormerHouse, s.LostComputer,
-    s.LostGuest,
+    s.LostGuest, s.Accomplices,
 )  # fmt: skip
 """Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 
@@ -44,6 +44,7 @@ _SWARM_SEED_LABELS: Mapping[type[s.Fault], str] = {
     s.BlackHole: "BlackHole",
     s.MisdirectedWrite: "Misdirected",
     s.VersionChange: "Version",
+    s.Accomplices: "Accomplices",
 }
 """Seed labels of the fault kinds that have their own random generator in swarm testing.
 
@@ -111,7 +112,8 @@ def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[F
                 candidates = honest
             name = f"fault {numbers[index]} ({fault.tag})"
             nodes = () if getattr(fault, "swizzle", False) else s.listed_nodes(fault)
-            requests.append(request := FaultRequest(name, table, nodes, is_optional))
+            may_lack = is_optional or (isinstance(fault, s.Accomplices) and fault.probability < 1)
+            requests.append(request := FaultRequest(name, table, nodes, may_lack))
             at_table = replace(fault, tables=(table,))
             repetitions = _resolve_repetitions(scenario, at_table, fault_rng, candidates)
             faults += ((repetition, request) for repetition in repetitions)
@@ -313,6 +315,10 @@ def _resolve_occurrence(
         resolved = replace(resolved, delay=_draw_constant(resolved.delay, rng))
     if isinstance(resolved, s.HonestRestore):
         resolved = replace(resolved, age=_draw_constant(resolved.age, rng))
+    if isinstance(resolved, s.Accomplices):
+        if rng.random() >= resolved.probability:
+            return
+        resolved = replace(resolved, probability=1.0)
     if isinstance(resolved, s.PhoneFlood):
         resolved = _resolve_phone_flood(resolved, rng)
     yield resolved

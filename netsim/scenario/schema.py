@@ -18,7 +18,7 @@ from netsim.model.distributions import (
     Window,
 )
 from netsim.model.nat import NatKind
-from netsim.scenario.cheats import Forwards, FounderCheat, StatePart, Tactic
+from netsim.scenario.cheats import Forwards, FounderCheat, StatePart, Tactic, VotePlan
 from netsim.scenario.plugin_file import PluginFile
 from node.errors import OperatorError
 from node.game.params import GUESTS_MAX, GameParams
@@ -29,6 +29,8 @@ from transport.broker.session import BROKERS_MAX
 NODES_MAX = 100_000
 TABLE_MAX = 64
 """Limit on validators per table. With more, a single view costs too many events to simulate."""
+ACCOMPLICES_MAX = 6
+"""Limit on the computers that cheaters bring to a table, because each one slows the run down."""
 FAULTS_MAX = 20_000
 """Limit on faults in a resolved scenario. Later faults are dropped; they would add no coverage."""
 DRAWN_FAULTS_MAX = 10 * FAULTS_MAX
@@ -525,6 +527,29 @@ class GateCrasher(NodeFault, tag="gate-crasher", frozen=True):
     """A stranger's phone asks a computer for a seat that needs a click, and nobody approves it."""
 
 
+class Accomplices(NodeFault, tag="accomplices", frozen=True):
+    """A player brings further computers of his own, which ask for seats with his invite.
+
+    He approves them at once. The other players may hesitate, or leave. Once such a computer has a
+    seat, he switches it off for the duration of the fault. At healing, it is lost if it is off
+    or `poses`, and otherwise plays like any other. A run has at most six such computers.
+
+    Attributes:
+        count: How many computers he brings.
+        votes: The choices for when they ask for a vote: `at-once`, `later` when they are switched
+            on again, or `never`.
+        poses: Probability that they have the names of the players' tables, like `Player 0 (table)`.
+        latecomers: Probability that his lobbies claim to be full, and show them as latecomers.
+        probability: Probability that a seed has this fault.
+    """
+
+    count: Annotated[int, msgspec.Meta(ge=1, le=ACCOMPLICES_MAX)] = 2
+    votes: Annotated[tuple[VotePlan, ...], msgspec.Meta(min_length=1)] = get_args(VotePlan)
+    poses: Probability = 0.0
+    latecomers: Probability = 0.0
+    probability: Annotated[float, msgspec.Meta(gt=0, le=1)] = 1.0
+
+
 class PhoneFault(Fault, frozen=True):
     """Base class of the faults that affect phones.
 
@@ -884,7 +909,7 @@ AnyFault: TypeAlias = (
     | RelayDown | RelayDisconnect | FaultyLeader | FaultyForwarder | Distance | HonestRestore
     | OmitFrames | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor | PhoneFlood
     | ClosedLid | PhoneOffline | PhoneReload | Distraction | GateCrasher | FaultyFounder
-    | FormerHouse | LostComputer | LostGuest
+    | FormerHouse | LostComputer | LostGuest | Accomplices
 )  # fmt: skip
 
 
@@ -1097,12 +1122,18 @@ class Scenario(_Section, frozen=True):
     @property
     def player_count(self) -> int:
         """The most players that one table can have, including newcomers and guests."""
-        return self.table_size + self.nodes.newcomers + len(self.table.guests)
+        return self.computer_count + len(self.table.guests)
+
+    @property
+    def computer_count(self) -> int:
+        """The number of a table's hosts that can run a node. The guests' numbers follow theirs."""
+        brought = sum(fault.count for fault in self.fault if isinstance(fault, Accomplices))
+        return self.table_size + self.nodes.newcomers + min(brought, ACCOMPLICES_MAX)
 
     @property
     def host_names(self) -> list[str]:
         """The names of a table's nodes, and then of its guests, by host number."""
-        nodes = range(self.table_size + self.nodes.newcomers)
+        nodes = range(self.computer_count)
         guests = range(len(self.table.guests))
         return [*(f"node {index}" for index in nodes), *(f"guest {index}" for index in guests)]
 
@@ -1203,7 +1234,7 @@ def as_servers(scenario: Scenario, count: int) -> Scenario:
     return with_table_size(msgspec.structs.replace(scenario, table=table, fault=faults), count)
 
 
-OWNER_FAULTS = (Distraction, Removal, FaultyFounder)
+OWNER_FAULTS = (Distraction, Removal, FaultyFounder, Accomplices)
 """The faults that need a player at a computer."""
 NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
 

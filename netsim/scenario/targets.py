@@ -15,6 +15,7 @@ EVENTS: Mapping[str, str] = {
     "podiums": "A match ends with its last hand. Node tier only.",
     "tables": "A node opens a table that no node has opened before. Node tier only.",
     "moves": "A node opens a new table that continues a game. Node tier only.",
+    "closed_lids": "A computer goes to sleep. Node tier only.",
     "pipelines": "A node stores a block whose parent it does not know as final. Node tier only.",
     "messages": "A computer is about to send a TCP segment to another one. Node tier only.",
     "decisions": "A node has accepted a decision that must outlast a restart. Node tier only.",

@@ -275,7 +275,7 @@ def find_member(role: s.Role, replicas: Collection[Replica]) -> int | None:
 
 def node_of(host: int | None, scenario: s.Scenario) -> int | None:
     """Return `host` if it runs a node, and for a guest the node whose link the guest opened."""
-    guests = enumerate(scenario.table.guests, scenario.table_size)
+    guests = enumerate(scenario.table.guests, scenario.computer_count)
     return next((node for guest, node in guests if guest == host), host)
 
 

@@ -80,6 +80,7 @@ from node.replica.peer_budget import PeerBudget
 from node.replica.replica import Replica
 from tests.fork_server import ROOT
 from tests.planted import (  # noqa: F401  (they declare bugs)
+    approval_bugs,
     decision_bugs,
     flood_bugs,
     link_bugs,
@@ -811,6 +812,7 @@ _SCENARIO_TEXTS = {
     **decision_bugs.DECISION_SCENARIOS,
     **move_bugs.MOVE_SCENARIOS,
     **party_bugs.PARTY_SCENARIOS,
+    **approval_bugs.APPROVAL_SCENARIOS,
     night_bugs.RESULT: night_bugs.RESULT_SCENARIO,
     night_bugs.PLAY_AGAIN: night_bugs.PLAY_AGAIN_SCENARIO,
     **LIVENESS_SCENARIOS,

@@ -26,6 +26,7 @@ from node.texts import Text, Wording
 from node.views.lobby import JoinRequestView, PhoneStart
 from node.views.next_game import OfferView
 from node.views.table import PlayerView, TableView
+from node.views.unapproved import UnapprovedComputer
 from node.web.api import operations as named, requests as web
 from node.web.state.lobby import LobbyState
 
@@ -85,6 +86,13 @@ def approve(request: JoinRequestView) -> Press:
     decides = [Decision(Fact.APPROVED, request.name)]
     click = control.DecideRequest(request.id, "approve")
     return Press("approve", f"Let {request.name} in", click, decides)
+
+
+def approve_computers(computers: Sequence[UnapprovedComputer]) -> Press:
+    """Return the button that approves the computers which the table already has."""
+    label = f"Approve {', '.join(each.name for each in computers)}"
+    click = control.ApproveComputers(tuple(each.key for each in computers))
+    return Press("approve-computers", label, click)
 
 
 def _decline(name: str, request_id: str) -> Press:
@@ -167,9 +175,13 @@ def agree(view: TableView, without: tuple[str, ...], rng: random.Random) -> Pres
 
 def latecomers_in(notes: Sequence[Text]) -> tuple[str, ...]:
     """Return the computers of which a screen says that they join after the start."""
-    names = next((note.values["names"] for note in notes if note.code == "note_latecomers"), ())
-    assert isinstance(names, tuple), "the note lists names"
-    return tuple(map(str, names))
+    return names_in(notes, "note_latecomers")
+
+
+def names_in(notes: Sequence[Text], code: str) -> tuple[str, ...]:
+    """Return the names that the note with this code lists, or none without such a note."""
+    names = next((note.values["names"] for note in notes if note.code == code), ())
+    return tuple(map(str, names if isinstance(names, tuple) else str(names).split(", ")))
 
 
 def accept(view: TableView, offer: OfferView) -> Press:

@@ -10,12 +10,19 @@ from consensus.crypto.signing import key_id
 from netsim.checkers.consent import person_of
 from netsim.checkers.decisions import Decision, Fact
 from netsim.checkers.invariants import InvariantViolationError, quorum_of
-from netsim.tiers.node.buttons import not_voted_out, secret_of
+from netsim.tiers.node.buttons import latecomers_in, names_in, not_voted_out, secret_of
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.party import Party, Press
 from netsim.tiers.node.tables import ObservedTable
-from node.control.requests import DecideRequest, GetStandings, RemovePlayer, RemoveReply
+from node.control.requests import (
+    ApproveComputers,
+    DecideRequest,
+    GetStandings,
+    RemovePlayer,
+    RemoveReply,
+)
 from node.game.params import JoinRule
+from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import TABLE_MARK
 from node.results.report import UNCOUNTED, ResultView, StandingsReport
 from node.storage.table_file import params_of
@@ -76,7 +83,8 @@ class DecisionWatch:
         if (runtime := self._computer.runtime) is not None:
             self._epoch_at_click = runtime.replica.final.membership.epoch
         if (click := press.founds) is not None:
-            named = (*click.computers, *click.latecomers, *click.phones)
+            is_invented = press.button == "ready" and len(click.computers) < MEMBERS_MAX
+            named = (*click.computers, *(() if is_invented else click.latecomers), *click.phones)
             shown = [name for name in named if name not in click.without]
             self._agreements.append(_Agreement(shown, decisions.subjects(Fact.REMOVED)))
             for name in shown:
@@ -99,7 +107,7 @@ class DecisionWatch:
                 table.deleted_by.add(self._computer.index)
         if press.decides:
             self._since.clear()
-        with decisions.deciding(press.decides):
+        with decisions.deciding(press.decides), self._approving(press.request):
             yield
         driver = self._computer.driver
         if (
@@ -108,6 +116,23 @@ class DecisionWatch:
             and driver.situation.agreement.has_agreed
         ):
             decisions.fail("still agrees to a table after the click on Cancel")
+
+    @contextmanager
+    def _approving(self, request: object) -> Iterator[None]:
+        """Record a click on Approve. It binds the node for the computers that are still there."""
+        keys = request.keys if isinstance(request, ApproveComputers) else ()
+        tables, runtime = self._party.tables, self._computer.runtime
+        members = runtime.replica.final.membership.members if runtime and keys else ()
+        shown = [member for member in members if member.identity.hex() in keys]
+        for member in shown:
+            self.decisions.allow(Decision(Fact.APPROVED, member.nickname))
+            self.decisions.allow(Decision(Fact.REMOVED, member.nickname, holds=False))
+        yield
+        if runtime is not None and shown and self._computer.runtime is runtime:
+            approvals = tables.hosts.approvals[self._computer.index]
+            for member in approvals.needed(runtime.replica.final.membership):
+                if member.identity.hex() in keys:
+                    self.decisions.record(Decision(Fact.APPROVED, member.nickname))
 
     def see_first_screen(self, screen: AppState) -> None:
         """Check the screen with which the app has started."""
@@ -169,6 +194,7 @@ class DecisionWatch:
             decisions.check(Fact.PHONES, shown=False)
         self._see_requests(view.join_requests, link)
         self._check_roster()
+        self._check_unapproved(view)
         self._check_question(view, table)
 
     def _see_phone_start(self, start: PhoneStart | None) -> None:
@@ -189,6 +215,19 @@ class DecisionWatch:
                 f"premature: node {index} suggests Continue before an absence of "
                 f"{SHORT_ABSENCE_MS} ms"
             )
+
+    def _check_unapproved(self, view: TableView) -> None:
+        """Check that no approved computer is asked about, and that Continue marks all others."""
+        party, game = self._party, view.next_game
+        approvals = party.tables.hosts.approvals[self._computer.index]
+        for name in (each.name for each in view.unapproved):
+            if approvals.is_approved(name) and person_of(name) not in party.outcasts:
+                self.decisions.fail(f"asks again whether to approve {name}")
+        marked = names_in(game.notes, "note_unapproved")
+        for name in (*game.computers, *latecomers_in(game.notes)):
+            is_own = person_of(name) == self._computer.name
+            if approvals.is_approved(name) is False and not (is_own or name in marked):
+                self.decisions.fail(f"offers a next table with {name}, and does not warn")
 
     def _check_roster(self) -> None:
         """Check the approved people. A screen would show a loss only after they miss a game."""

@@ -21,6 +21,7 @@ from netsim.tiers.node.phone import MovedError, Phone
 from netsim.tiers.node.players import LOOK_SECONDS, Player
 from netsim.tiers.node.screens import PhoneScreen, node_serving
 from netsim.tiers.node.tables import ObservedTable
+from node.errors import ErrorCode
 from node.game.operations import Sit
 from node.game.params import JoinRule
 from node.game.registry import valid_rules
@@ -256,6 +257,7 @@ class PhoneGuest:
                 self._check_dropped(phone, error)
             except RefusedError as error:
                 self.refused_at = tables.of(runtime) if error.code else None
+                tables.trace.count("bets_withheld", error.code == ErrorCode.UNAPPROVED_COMPUTERS)
             else:
                 self.refused_at = None
                 self._check_results(tables.of(runtime), envelope, results)

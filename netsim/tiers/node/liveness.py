@@ -173,6 +173,8 @@ class Recovery:
             return "L the table is still not idle"
         if self._scenario.uses_screens and not all(each.has_looked for each in self._players):
             return "L a screen does not show its table"
+        for player in (each for each in self._players if each.is_asked):
+            return f"L node {player.computer.index} still takes no bets"
         for guest in filter(self._is_owed_a_seat, self._guests):
             if problem := self._find_phone_problem(guest, parts):
                 return f"phone: {self._tables.hosts.names[guest.host]} {problem}"
@@ -193,6 +195,8 @@ class Recovery:
         view, final = state["view"], runtime.replica.final
         if (state["chain"], view["height"]) != (table.table.chain_id.hex(), final.height):
             return f"does not show the newest block of table {table.number}"
+        if view["unapproved"]:
+            return "is still told to wait for an approval"
         if guest.is_waiting:
             return "has no answer to an action"
         if table.has_ended:

@@ -81,6 +81,7 @@ class Party:
         ending: The tables whose game the players want to end.
         unwelcome: The nicknames of those whom the others want to remove.
         outcasts: The nicknames of all who have ever been unwelcome.
+        cheaters: For the name of each computer that a cheater has brought, his own node.
         decider: The node whose player has made the latest lasting decision.
     """
 
@@ -99,6 +100,7 @@ class Party:
     ending: list[ObservedTable] = field(default_factory=list)
     unwelcome: list[str] = field(default_factory=list)
     outcasts: list[str] = field(default_factory=list)
+    cheaters: dict[str, int] = field(default_factory=dict)
     decider: int | None = None
     _breaks: dict[int, float] = field(default_factory=dict)
 

@@ -20,7 +20,7 @@ from netsim.tiers.node.decided import SETTLE_SECONDS, DecisionWatch
 from netsim.tiers.node.party import PATIENCE_SECONDS, Party, Press
 from node.app import requests as app
 from node.control import requests as control
-from node.errors import NodeEndedError, OperatorError
+from node.errors import ErrorCode, NodeEndedError, OperatorError
 from node.lifecycle.node import NodeOptions
 from node.lifecycle.open_table import MakeRuntime
 from node.replica.genesis import MEMBERS_MAX
@@ -38,6 +38,9 @@ from node.web.state.lobby import LobbyState
 
 LOOK_SECONDS = 1.0
 """Interval at which a player looks at the screen."""
+WARY_PROBABILITY = 2 / 3
+WARY_SECONDS = 20
+"""How often, and for how long on average, a player holds out against a cheater's computer."""
 PACED_ACTIONS = 2
 """Actions of each player per roll if the workload sets `roll_every`, besides the roll itself."""
 
@@ -48,18 +51,20 @@ class Player:
     Attributes:
         qr_code: The address and the secret with which phones join, once the screen has shown them.
         has_looked: True once the screen has been checked since the app started.
+        is_asked: True if it listed unapproved computers at the last look at a table.
     """
 
     def __init__(self, party: Party, computer: Computer, behavior: Behavior) -> None:
         """Create the player, who bets as `behavior` decides."""
-        self.computer, self.has_looked = computer, False
+        self.computer, self.has_looked, self.is_asked = computer, False, False
         self.qr_code = Watched[tuple[str, str] | None](None)
-        self._party, self._behavior = party, behavior
+        self._party, self._behavior, self._nickname = party, behavior, computer.name
         self._scenario, self._rng = party.scenario, behavior.rng
         self._consents = party.tables.hosts.consents[computer.index]
         self._watch = DecisionWatch(party, computer)
         self._waiting: tuple[object, float] = None, 0.0  # For what, and since when.
         self._has_left = self._has_declined_offer = False
+        self._wary_until: dict[str, float] = {}  # By the name of a cheater's computer.
 
     async def set_up(self) -> None:
         """Prepare the computer for the first start of its program. An app needs nothing."""
@@ -68,8 +73,10 @@ class Player:
         self, internet: InternetOptions, make_runtime: MakeRuntime
     ) -> AbstractAsyncContextManager[App]:
         """Return a context in which the app runs."""
-        options = NodeOptions(has_home=True, internet=internet)
-        return running_app(self.computer.data_dir, options, make_runtime)
+        return running_app(self.computer.data_dir, self._options(internet), make_runtime)
+
+    def _options(self, internet: InternetOptions) -> NodeOptions:
+        return NodeOptions(has_home=True, internet=internet)
 
     async def run(self) -> None:
         """Play while the computer's app runs, until cancelled or until the player quits it."""
@@ -174,8 +181,11 @@ class Player:
         return party.is_playing and not party.is_distracted(self.computer.index)
 
     async def _submit(self, operations: tuple[AnyOperation, ...]) -> None:
-        with suppress(OperatorError):
+        try:
             await self.computer.call(control.Submit(operations))
+        except OperatorError as error:
+            is_withheld = error.code == ErrorCode.UNAPPROVED_COMPUTERS
+            self._party.tables.trace.count("bets_withheld", is_withheld)
 
     # Buttons.
 
@@ -272,7 +282,7 @@ class Player:
     def _home_whims(self, screen: AppState) -> buttons.Whims:
         friends = [friend.name for friend in self._friends("table", "lobby")]
         for table in (table for table in screen.nearby if person_of(table.host) in friends):
-            request = app.JoinTable(self.computer.name, nearby=table.id)
+            request = app.JoinTable(self._nickname, nearby=table.id)
             yield 1 / 2, self._join("join-nearby", f"{table.host} nearby", request)
         for game in (game for group in screen.groups for game in group.games):
             if self._party.tables.is_left_for_good(bytes.fromhex(game.id), self.computer.index):
@@ -291,7 +301,8 @@ class Player:
             friend = self._rng.choice(friends)
             if screen.error == Text("link_to_left_table") and friend.runtime is not None:
                 party.ending.append(party.tables.of(friend.runtime))  # As the error suggests.
-            return self._join("join", friend.name, app.JoinTable(name, party.links[friend.index]))
+            request = app.JoinTable(self._nickname, party.links[friend.index])
+            return self._join("join", friend.name, request)
         hosts = (each.name for each in party.expected_computers)
         wants_game = group is None or "play-again" in self._scenario.workload.buttons
         if wants_game and name == next(hosts, None):
@@ -320,7 +331,8 @@ class Player:
         has_starter = lobby.phone_start and lobby.phone_start.starter
         if has_starter and not self._has_waited_too_long("arrivals"):
             return None
-        expected = len(party.computers) + self._scenario.table.guests.count(self.computer.index)
+        guests = self._scenario.table.guests.count(self.computer.index)
+        expected = self._scenario.table_size + guests
         is_complete = len(lobby.players) >= expected - len(party.outcasts)
         is_complete |= len(agreement.computers) == MEMBERS_MAX
         may_start = len(agreement.computers) > 1 or self._scenario.workload.whims
@@ -332,16 +344,28 @@ class Player:
     def _approve(self, requests: Sequence[JoinRequestView]) -> Press | None:
         for request in requests:
             is_friend = self._party.tables.hosts.is_friend(request.key)
-            if is_friend and not (request.approved or self._is_unwelcome(request.name)):
+            is_doubted = self._is_unwelcome(request.name) or self._is_wary_of(request.name)
+            if is_friend and not (request.approved or is_doubted):
                 return buttons.approve(request)
         return None
+
+    def _is_wary_of(self, nickname: str) -> bool:
+        """Return True while an honest player holds out against another's further computer."""
+        party, name, now = self._party, person_of(nickname), trio.current_time()
+        is_own = party.cheaters.get(name) == self.computer.index
+        if name not in party.cheaters or is_own or self.computer.name in party.cheaters:
+            return False
+        if name not in self._wary_until:
+            is_wary = self._rng.random() < WARY_PROBABILITY
+            self._wary_until[name] = now + is_wary * self._rng.expovariate(1 / WARY_SECONDS)
+        return not party.is_healed and now < self._wary_until[name]
 
     async def _choose_at_table(self) -> Press | None:
         party, call = self._party, self.computer.call
         link = party.links[self.computer.index] = (await call(control.GetInvite())).invite
         view = await call(control.GetView())
         self._watch.see_table(view, link)
-        self.has_looked, self._has_left = True, False
+        self.has_looked, self.is_asked, self._has_left = True, bool(view.unapproved), False
         if view.me < 0:
             return self._choose_next_game(view) if view.offer else None
         if view.own.removed:
@@ -352,6 +376,7 @@ class Player:
             return await self._choose_result(counts=self._rng.random() < 1 / 2)
         return (
             self._choose_removal(view, link)
+            or self._answer_question(view)
             or self._choose_whim(view, link)
             or self._choose_for_phones(view, link)
             or self._choose_as_validator(view)
@@ -370,7 +395,7 @@ class Player:
         menu = buttons.menu_whims(view, link, party.outcasts, self._rng)
         press = (
             self._draw_whim(buttons.prompt_whims(view, self._rng))
-            or self._draw_whim(menu, among=len(party.computers))
+            or self._draw_whim(menu, among=self._scenario.table_size)
             or self._draw_whim(buttons.seat_whims(view.own, is_shooter=view.shooter == view.me))
         )
         match press:
@@ -401,6 +426,15 @@ class Player:
             if can_vote and not is_needed and player.name in buttons.not_voted_out(view):
                 return buttons.remove(player)
         return None
+
+    def _answer_question(self, view: TableView) -> Press | None:
+        """Approve the computers that keep the node from taking bets, or hold out, or leave."""
+        names = [each.name for each in view.unapproved]
+        if any(map(self._is_wary_of, names)):
+            return buttons.LEAVE if self._rng.random() < buttons.SOMETIMES else None
+        if not names or any(map(self._is_unwelcome, names)):
+            return None
+        return buttons.approve_computers(view.unapproved)
 
     def _undoes(self) -> bool:
         """Draw whether the player now undoes a whim that keeps others from playing."""

@@ -16,7 +16,7 @@ from collections.abc import Callable, Iterator, Mapping
 from contextlib import ExitStack, contextmanager, nullcontext
 from functools import partial
 from hashlib import blake2b
-from itertools import count
+from itertools import count, cycle
 from pathlib import Path
 from typing import override
 from unittest.mock import patch
@@ -30,6 +30,7 @@ from consensus.protocol.effects import Send
 from netsim.byzantine.faulty_forwarder import ForwarderAttack
 from netsim.byzantine.faulty_founder import FounderAttack, cheating_founders
 from netsim.byzantine.faulty_leader import LeaderAttack
+from netsim.checkers.approvals import Approvals
 from netsim.checkers.consent import Consents, Founding, OperatorConsents
 from netsim.checkers.custom import TICK_MS
 from netsim.checkers.decisions import Decision, Decisions, Fact
@@ -55,6 +56,7 @@ from netsim.tiers.faults import (
     node_of,
 )
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
+from netsim.tiers.node.accomplices import Accomplice, draw_plans, modified_programs
 from netsim.tiers.node.balancer import Balancer
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.group_messages import GroupMessages
@@ -72,6 +74,7 @@ from netsim.tiers.outcome import Run, TableResult
 from netsim.tiers.registry import Registry
 from netsim.tiers.table_run import TableRun
 from node.game.params import encode_params
+from node.group.roster import Entry, Roster, save_roster
 from node.group.stored_tables import store_new_table
 from node.replica.effects import PeerId
 from node.runtime.runtime import ProtocolRuntime
@@ -100,13 +103,15 @@ class NodeTierRun(TableRun):
         `root` is the parent of the nodes' data directories. `TableRun` describes the rest.
         """
         super().__init__(scenario, seed, table, trace_limit, registry or Registry())
-        n, link, label = scenario.table_size, scenario.link, self._run_label
+        n, link, label = scenario.computer_count, scenario.link, self._run_label
         names = [name.replace("node", "player") for name in scenario.host_names]
+        size, plans = scenario.table_size, draw_plans(self.log.injections, self.make_rng("plans"))
+        names[size : size + len(plans)] = (plan.name for plan in plans)
         secrets = [
             blake2b(f"{label} {i}".encode(), digest_size=32).digest() for i in range(len(names))
         ]
         # At a table that all computers found, each one's member slot is its host number.
-        self._keys = [*member_keys(secrets[:n]), *map(Keys, secrets[n:])]
+        self._keys = [*member_keys(secrets[:size]), *map(Keys, secrets[size:])]
         self._model = build_network_model(self, self.make_rng("wires"))
         self.network = VirtualNetwork(
             self._model, protocols=(link.transport,), routers=link.nat,
@@ -135,9 +140,14 @@ class NodeTierRun(TableRun):
             balancer=Balancer(len(names), n) if scenario.table.unattended else None,
         )  # fmt: skip
         owner, guest = (Operator, Visitor) if scenario.table.unattended else (Player, PhoneGuest)
-        self._players = [
-            owner(party, node, self._make_behavior(node.index)) for node in self.computers
+        self._accomplices = [
+            Accomplice(party, self.computers[i], self._make_behavior(i), plan)
+            for i, plan in enumerate(plans, size)
         ]
+        for node in self.computers[size + len(plans) :]:  # Only other tables have their faults.
+            node.is_lost = True
+        owners = (owner(party, self.computers[i], self._make_behavior(i)) for i in range(size))
+        self._players = [*owners, *self._accomplices]
         self._guests = [
             guest(party, i, self._keys[i], self._players[node], self._make_behavior(i))
             for i, node in enumerate(scenario.table.guests, n)
@@ -150,19 +160,25 @@ class NodeTierRun(TableRun):
             if isinstance(fault := injection.fault, s.FaultyLeader)
             for index in s.listed_nodes(fault)
         ]
-        consents = OperatorConsents if self.scenario.table.unattended else Consents
+        are_unattended = self.scenario.table.unattended
+        consents = OperatorConsents if are_unattended else Consents
+        decisions = [Decisions(node.index) for node in self.computers]
         return Hosts(
             names=names,
             numbers={keys.identity.public_key: host for host, keys in enumerate(self._keys)},
             consents=[consents(node.name) for node in self.computers],
-            decisions=[Decisions(node.index) for node in self.computers],
+            decisions=decisions,
+            approvals=[
+                Approvals(keys.identity.public_key, own, approves_all=are_unattended)
+                for keys, own in zip(self._keys, decisions, strict=False)
+            ],
             faulty=[index for index, _ in leader_faults],
             # The other faulty leaders sign no vote that can become part of a certificate.
             equivocators=[index for index, behavior in leader_faults if behavior == "equivocating"],
             params=self.scenario.params,
             runtimes=self.runtimes,
             data_dirs=[node.data_dir for node in self.computers],
-            are_unattended=self.scenario.table.unattended,
+            are_unattended=are_unattended,
         )
 
     def _make_behavior(self, host: int) -> Behavior:
@@ -217,7 +233,8 @@ class NodeTierRun(TableRun):
 
     def _install_players(self) -> None:
         """Create each computer's data directory. Without a lobby, it is in the middle of a game."""
-        names, n = [node.name for node in self.computers], len(self.computers)
+        founders = self.computers[: self.scenario.table_size]
+        names, n = [node.name for node in founders], len(founders)
         for node, keys in zip(self.computers, self._keys, strict=False):
             create_keys(node.data_dir.identity, master=keys.master)
             write_config(node.data_dir, node.name)
@@ -227,10 +244,15 @@ class NodeTierRun(TableRun):
             self._keys[:n], encode_params(self.scenario.params), name="simulated", nicknames=names,
             addresses=[(f"{address_of(i)}:{PORT}",) for i in range(n)],
         )  # fmt: skip
-        for node, consents in zip(self.computers, self.tables.hosts.consents, strict=True):
+        for node, consents in zip(founders, self.tables.hosts.consents, strict=False):
             consents.found(Founding(names))
             decisions = self.tables.hosts.decisions[node.index]
+            decisions.group = table.descriptor.group.hex()
             decisions.record(Decision(Fact.PLAYING))
+            others = [Entry.of(m) for m in table.descriptor.members if m.nickname != node.name]
+            for entry in others:
+                decisions.record(Decision(Fact.APPROVED, entry.name))
+            save_roster(node.data_dir.roster(table.descriptor.group), Roster().approve(others))
             store_new_table(node.data_dir, table, internet=self.relays.internet)
             update_app_settings(node.data_dir, is_playing=True, table_port=PORT)
 
@@ -254,6 +276,7 @@ class NodeTierRun(TableRun):
             self._lan.installed(),
             GroupMessages(self.party).installed(),
             cheating_founders(lambda key: self.computers[self.tables.hosts.numbers[key]].founder),
+            modified_programs(self.party, self._accomplices),
             self.relays.brokers.installed(),
             simulated_commands() if self.scenario.table.unattended else nullcontext(),
             # A node only logs a bug in the handler of a request or a link, and keeps running.
@@ -366,6 +389,8 @@ class NodeTierRun(TableRun):
                 await self._lose_computers(injection)
             case s.Distraction():
                 self._distract(injection)
+            case s.Accomplices():
+                await self._bring_accomplices(injection, seconds)
             case s.GateCrasher():
                 await self._crash_gates(injection, seconds)
             case (
@@ -415,7 +440,7 @@ class NodeTierRun(TableRun):
         self.network.at(node.process.blocked_until_us, partial(self.log.stop, span))
         if isinstance(injection.fault, s.ClosedLid):
             self._take_offline(node.index, node.process.blocked_until_us)
-            self.trace.count("closed_lids")
+            self.log.count("closed_lids")
         else:
             self.trace.count("pauses")
 
@@ -432,13 +457,18 @@ class NodeTierRun(TableRun):
             await trio.sleep(POLL_SECONDS)
             if self.party.is_healed:
                 return
+        own = self.computers[: self.scenario.table_size]
         for node in (self.computers[index] for index in s.listed_nodes(injection.fault)):
-            if not node.is_lost and sum(not each.is_lost for each in self.computers) > 1:
-                node.is_lost = True
-                self.network.unplugged.add(node.index)
-                self._crash(node)
+            if not node.is_lost and any(not each.is_lost for each in own if each is not node):
+                self._lose(node)
                 self.log.start(injection, node.index, ends_at=())
                 self.trace.count("lost_computers")
+
+    def _lose(self, node: Computer) -> None:
+        node.is_lost = True
+        self.network.unplugged.add(node.index)
+        if node.boots:
+            self._crash(node)
 
     def _have_all_been_at_a_table(self) -> bool:
         return len({host for each in self.tables for host in each.visitors}) == len(self.computers)
@@ -475,6 +505,16 @@ class NodeTierRun(TableRun):
                     nursery.start_soon(crash_gate, self.party, self._players[index], seconds, rng)
                     self.log.record(injection, index)
                     self.trace.count("gate_crashers")
+
+    async def _bring_accomplices(self, injection: Injection, off_seconds: float) -> None:
+        brought = [each for each in self._accomplices if each.plan.fault == injection.index]
+        cheaters = s.listed_nodes(injection.fault)[: len(brought)]
+        for cheater in cheaters:
+            self.log.record(injection, cheater)
+        async with trio.open_nursery() as nursery:
+            for each, cheater in zip(brought, cycle(cheaters)):
+                crash = partial(self._crash, each.computer)
+                nursery.start_soon(each.bring, cheater, off_seconds, crash)
 
     def _start_host_fault(self, node: Computer, injection: Injection) -> Callable[[], None]:
         """Start a fault on one node, and return the function that ends it."""
@@ -635,6 +675,8 @@ class NodeTierRun(TableRun):
         self.relays.heal()
         self.party.is_healed = True
         self.trace.note(self.now_ms(), -1, "heal")
+        for node in (each.computer for each in self._accomplices if not each.stays):
+            self._lose(node)
         for node in self.computers:
             node.restart()
             node.process.resume()

@@ -6,7 +6,10 @@ from typing import Any, override
 
 import msgspec
 
+from consensus.crypto.signing import parse_envelope
+from consensus.encoding import decode_as
 from consensus.protocol.effects import LogRecord, Now, Send
+from netsim.checkers.approvals import has_bet
 from netsim.cluster.version_skew import VersionSkew
 from netsim.model.process import true_time
 from netsim.model.processor import Processor
@@ -14,8 +17,8 @@ from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.pace import Wait
 from netsim.tiers.node.tables import ObservedTables
 from node.network.mesh import LinkSetup
-from node.replica.effects import PeerId, ReplicaEffect, SubmissionResult
-from node.replica.mempool import AnyOperation
+from node.replica.effects import PeerId, ReplicaEffect, Submission, SubmissionResult
+from node.replica.mempool import ActionBody, AnyOperation
 from node.replica.replica import Replica
 from node.runtime.runtime import Journal, ProtocolRuntime
 from node.storage.encryption import EncryptedJournal
@@ -75,6 +78,7 @@ class SimulatedRuntime(ProtocolRuntime):
         self.mesh.nat.forwarding._send_now = self._forward  # noqa: SLF001  (the cheater's own node)
         self._observer = tables.observe(computer.index, self)
         self._observer.on_recovered(journal.load())
+        self._watch_bets()
         send = self.mesh.send
 
         def check_and_send(to: PeerId | None, frame: bytes) -> None:
@@ -90,6 +94,26 @@ class SimulatedRuntime(ProtocolRuntime):
         if self._computer.is_running:
             self._observer.on_submit(operations)
         return await super().submit(operations)
+
+    def _watch_bets(self) -> None:
+        """Show the observer each bet at the moment when the current replica gets it."""
+        replica = self.replica
+        submit, forward = replica.submit, replica.forward
+
+        def check_and_submit(batch: Sequence[Submission], now: Now) -> list[ReplicaEffect]:
+            if self._computer.is_running and has_bet(each.operation for each in batch):
+                self._observer.on_bet()
+            return submit(batch, now)
+
+        def check_and_forward(envelopes: Sequence[bytes], now: Now) -> list[ReplicaEffect]:
+            for envelope in envelopes if self._computer.is_running else ():
+                payload = decode_as(parse_envelope(envelope).payload, ActionBody)
+                if has_bet(payload.operations):
+                    self._observer.on_bet(envelope)
+            return forward(envelopes, now)
+
+        replica.submit = check_and_submit  # type: ignore[method-assign]
+        replica.forward = check_and_forward  # type: ignore[method-assign]
 
     def _forward(self, recipient: bytes, frame: bytes) -> bool:
         if (attack := self._computer.forwarder) is None:
@@ -146,6 +170,7 @@ class SimulatedRuntime(ProtocolRuntime):
     def _restart_replica(self, now: Now) -> list[ReplicaEffect]:
         effects = super()._restart_replica(now)
         self._processor.run(self.replica)
+        self._watch_bets()
         if self._computer.is_running:
             self._observer.on_start()
         return effects

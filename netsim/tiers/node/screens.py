@@ -66,6 +66,8 @@ class _Screen:
             if node != self._host:
                 check_guests_page(state, self._keys[self._host])
             truth = table.pages.check(state, self._keys[self._host], node, self._keys[node])
+            if table.visitors[node]:  # Otherwise `consent` fails, which names the cause.
+                self._tables.hosts.approvals[node].check_question(state, truth.agreed.membership)
         self._heights[node, table] = height
         self._shown = None if state.get("node_error") else (table, height)
         if state["finale"] or view["ended"]:
@@ -74,6 +76,7 @@ class _Screen:
         count("screens_checked")
         count("forecasts_checked", bool(state["needs"] or any(map(any, state["outlook"]))))
         count("finales_checked", bool(state["finale"]))
+        count("questions_checked", bool(view["unapproved"]))
         count("bets_to_win_checked", bool(state.get("bet_to_win")))
         return truth
 

@@ -31,6 +31,7 @@ from consensus.protocol.messages import Body, FrameType, Header, VoteKind, block
 from consensus.vss.reveal import RevealPayload
 from netsim.checkers.abandonment import AbandonmentChecker
 from netsim.checkers.accounting import AccountingChecker
+from netsim.checkers.approvals import Approvals
 from netsim.checkers.blocks import GameBlock
 from netsim.checkers.consent import Consents
 from netsim.checkers.custom import InvariantMonitor, TableView
@@ -76,6 +77,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
         numbers: The host number for each identity key.
         consents: The clicks of each computer's player.
         decisions: What each computer's player has decided.
+        approvals: The computers that each computer's player has approved.
         faulty: The computers that are faulty leaders at some time.
         equivocators: Those among them that sign conflicting votes.
         params: The rules that the players want.
@@ -88,6 +90,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     numbers: Mapping[bytes, int]
     consents: Sequence[Consents]
     decisions: Sequence[Decisions]
+    approvals: Sequence[Approvals]
     faulty: Sequence[int]
     equivocators: Sequence[int]
     params: GameParams
@@ -108,6 +111,7 @@ class ObservedTable:
         number: Its position among the run's tables, counted from 1.
         hosts: The host of each member slot.
         journals: What each computer has written to its journal, by host.
+        guest_bets: The actions with a phone's bet that some node has handed to its replica.
         deleted_by: The hosts whose players have asked to delete the table since they last ran it.
         names: The nickname of each member slot.
         visitors: Each computer that has opened the table, and whether its player had agreed.
@@ -136,6 +140,7 @@ class ObservedTable:
     equivocators: list[int]
     hosts: list[int] = field(default_factory=list)
     journals: dict[int, Disk] = field(default_factory=lambda: defaultdict(Disk))
+    guest_bets: set[bytes] = field(default_factory=set)
     deleted_by: set[int] = field(default_factory=set)
     names: list[str] = field(default_factory=list)
     visitors: dict[int, bool] = field(default_factory=dict)
@@ -234,13 +239,14 @@ class ObservedTables:
         return all(visitor == host or visitor in moved for visitor in table.visitors)
 
     def was_given_up(self, table: ObservedTable) -> bool:
-        """Return True if all computers of an open table have left it for the end of another branch.
+        """Return True if all computers of an open table have left it for another branch.
 
-        No block can record their arrival at a table that has ended, so only they know of it.
+        No block records their return to an earlier table, or their arrival at one that has ended,
+        so only they know of it.
         """
         destinations = [self.last_opened[host, table.game] for host in table.visitors]
         return not table.has_ended and all(
-            other.has_ended
+            other is not table
             and all(o.chain_id != table.table.chain_id for o in other.table.descriptor.origins)
             for other in destinations
         )
@@ -259,6 +265,7 @@ class ObservedTables:
         self.note_signature(host, descriptor)
         table = self.by_chain.get(chain_id) or self._add(runtime.table)
         self.hosts.decisions[host].group = descriptor.group.hex()
+        self.hosts.decisions[host].withdrawn.clear()
         previous = self.last_opened.get((host, table.game))
         if previous is not table:
             with self.checking(table):
@@ -580,6 +587,21 @@ class NodeObserver:
                     self._tables.hosts.decisions[self._host].check_removal(name)
                 elif isinstance(operation, EndGame) and self._tables.hosts.are_unattended:
                     self._check_abandoned()
+
+    def on_bet(self, envelope: bytes = b"") -> None:
+        """Check a bet that the replica gets now: the player's, or one in a phone's `envelope`.
+
+        A phone may send an action again, also through another node. That makes no new bet.
+        """
+        table, event = self._table, f"node {self._host} submits its player's bet"
+        if envelope in table.guest_bets:
+            return
+        if envelope:
+            table.guest_bets.add(envelope)
+            event = f"node {self._host} forwards a phone's bet"
+        with self._tables.checking(table):
+            approvals = self._tables.hosts.approvals[self._host]
+            approvals.check_bet(self._runtime.replica.final.membership, event)
 
     def _check_abandoned(self) -> None:
         """Check a server's vote to end the game, unless it follows the operator or another node."""

@@ -3,12 +3,14 @@
 import pickle
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
+from copy import deepcopy
 from functools import partial
 from typing import Any, TypeAlias
 
 import pytest
 from msgspec import inspect
 
+from netsim.checkers.approvals import Approvals
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.screens.compare import Json
 from netsim.checkers.screens.page import PageChecker, check_lobby, check_player_list
@@ -19,6 +21,7 @@ from netsim.scenario.parse import parse_scenario
 from netsim.tiers.node import screens
 from node.web.state.app_state import AppState
 from node.web.state.feed import PageState, PlayersPage
+from tests.planted.bugs import load_bug_scenario
 
 pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 
@@ -163,9 +166,9 @@ def _notices(check: Callable[[Json], object], shown: Json, holder: Json, key: st
 
 @pytest.fixture(scope="module")
 def samples() -> list[Sample]:
-    """Play a match in a crowd, a casino game and sic bo, and collect what the screens receive."""
+    """Collect the screens of a match in a crowd, a casino game, sic bo and a cheater's table."""
     found: list[Sample] = []
-    patcher, check_page = Patcher(), PageChecker.check
+    patcher, check_page, check_question = Patcher(), PageChecker.check, Approvals.check_question
 
     def collect(kind: type, check: Callable[..., object], shown: Json, *rest: object) -> object:
         found.append((kind, _copy(shown), lambda document: check(document, *rest)))
@@ -173,6 +176,10 @@ def samples() -> list[Sample]:
 
     def collect_page(checker: PageChecker, *args: Any) -> object:
         return collect(PageState, partial(check_page, checker), *args)
+
+    def collect_question(approvals: Approvals, shown: Json, *rest: Any) -> None:
+        if shown["view"]["unapproved"]:
+            collect(PageState, partial(check_question, deepcopy(approvals)), shown, *rest)
 
     with ExitStack() as stack:
         stack.callback(patcher.undo)
@@ -191,6 +198,9 @@ def samples() -> list[Sample]:
                 break
         _play(CASINO, 0)
         _play(SICBO, 0)
+        patcher.undo()
+        patcher.patch(Approvals, "check_question", collect_question)
+        simulate(load_bug_scenario("hidden-computers"), 0, until_ms=50_000)
     return found
 
 

@@ -43,6 +43,7 @@ KINDS = {
     "closed-lid": NODE_1, "distraction": NODE_1 + PHONE, "gate-crasher": NODE_1 + PHONE,
     "phone-offline": PHONE, "phone-reload": PHONE, "lost-guest": PHONE,
     "lost-computer": f'{NODE_1}[workload]\nbuttons = ["play-again", "continue", "offer"]',
+    "accomplices": f'{NODE_1}[workload]\nbuttons = ["play-again", "continue", "offer"]',
     "faulty-founder": f'{NODE_1}behavior = "withheld-share"\n[workload]\nroll_every = "7s"',
     "former-house": "[nodes]\ncount = 1\nnewcomers = 1\n",
     "phone-flood": 'phones = [2]\nactions = [10]\ntactics = ["hold-dice"]\n',
@@ -50,7 +51,7 @@ KINDS = {
 """The keys and sections with which each kind of fault must happen at a busy table."""
 NOT_FOR_A_TIME = {
     "reset", "relay-disconnect", "join", "leave", "remove", "end-game", "bit-rot", "distance",
-    "gate-crasher", "lost-computer", "lost-guest",
+    "gate-crasher", "lost-computer", "lost-guest", "accomplices",
 }  # fmt: skip
 FOR_FOUR_NODES = {"join", "faulty-forwarder", "faulty-founder"}
 
