@@ -12,6 +12,7 @@ import trio
 from node.errors import OperatorError
 from node.lifecycle.open_table import OpenTable
 from node.network import mdns
+from node.network.channel import PathRank
 from node.network.interfaces import ADDRESS_POLL_SECONDS, is_neighbor
 from node.network.peer import PeerState
 from node.replica.genesis import colors_of
@@ -101,10 +102,14 @@ class Listing:
         )
 
     def _is_near(self, peer: PeerState) -> bool:
-        """Return True if a peer's link is on this network, or without a link its last address."""
-        if peer.channel is None:
+        """Return True if a peer's link is on this network.
+
+        Its last address counts while it has no link, or only one through another member, as it
+        often has just after it has returned.
+        """
+        if peer.channel is None or peer.channel.rank is PathRank.FORWARDED:
             return any(map(is_neighbor, self._table.runtime.book.addresses_of(peer.identity)))
         try:
             return is_neighbor(peer.channel.link.remote)
-        except ValueError:  # The link leads through a relay, a member or Bluetooth.
+        except ValueError:  # The link leads through a relay or Bluetooth.
             return False
