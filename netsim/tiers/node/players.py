@@ -434,7 +434,8 @@ class Player:
             return buttons.LEAVE if self._rng.random() < buttons.SOMETIMES else None
         if not names or any(map(self._is_unwelcome, names)):
             return None
-        return buttons.approve_computers(view.unapproved)
+        is_decided = self._rng.random() < buttons.OFTEN  # Some bet first, and read afterward.
+        return buttons.approve_computers(view.unapproved) if is_decided else None
 
     def _undoes(self) -> bool:
         """Draw whether the player now undoes a whim that keeps others from playing."""
