@@ -9,6 +9,7 @@ from unittest.mock import patch
 import trio
 from msgspec.structs import replace
 
+from netsim.checkers.consent import person_of
 from netsim.checkers.decisions import Decision, Fact
 from netsim.cluster.players import Behavior
 from netsim.model.virtual_sockets import HOST
@@ -20,13 +21,18 @@ from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.party import Party, Press
 from netsim.tiers.node.players import LOOK_SECONDS, Player
 from node.app import requests as app
+from node.group.admission import policy
 from node.group.admission.policy import AdmissionFacts
+from node.group.admission.request_queue import PendingRequest, Pool, Waiting
 from node.group.roles.lobby_host import LobbyHost
 from node.lifecycle.node import NodeOptions
 from node.replica.names import TABLE_MARK, validate_name
 from node.storage import config
 from node.storage.internet import InternetOptions
 from node.web.state.app_state import AppState
+
+_LAST_ARRIVALS = 1 << 32
+"""Added to the position of a join request, so that the honest players get a lobby's seats."""
 
 
 class Plan(NamedTuple):
@@ -131,7 +137,16 @@ def modified_programs(party: Party, accomplices: Sequence[Accomplice]) -> Iterat
             return read_facts(lobby)
         return replace(read_facts(lobby), seats=party.scenario.table_size)
 
+    def queue_own_last(
+        request: PendingRequest, source: str, expires_ms: int, pool: Pool, arrival: int
+    ) -> Waiting:
+        late = (each.plan.name for each in accomplices if each.plan.is_late)
+        if person_of(request.applicant.nickname) in late:
+            arrival |= _LAST_ARRIVALS
+        return Waiting(request, source, expires_ms, pool, arrival)
+
     with (
+        patch.object(policy, "Waiting", queue_own_last),
         patch.object(config, "validate_person_name", allow_table_mark),
         patch.object(LobbyHost, "admission_facts", claim_to_be_full),
     ):

@@ -332,7 +332,8 @@ class Player:
         if has_starter and not self._has_waited_too_long("arrivals"):
             return None
         guests = self._scenario.table.guests.count(self.computer.index)
-        expected = self._scenario.table_size + guests
+        brought = [*party.cheaters.values()].count(self.computer.index)
+        expected = self._scenario.table_size + guests + brought
         is_complete = len(lobby.players) >= expected - len(party.outcasts)
         is_complete |= len(agreement.computers) == MEMBERS_MAX
         may_start = len(agreement.computers) > 1 or self._scenario.workload.whims
