@@ -36,6 +36,7 @@ def test_owner_and_phone_wait_until_the_owner_approves_a_newcomer(visit, start_a
         app.wait_for(lambda state: state["lobby"] and len(state["lobby"]["players"]) > len(apps))
         app.call("app/ready", {})
     anna.start_game()
+    anna.call("operations", {"op": "sit"})
     owner = visit(anna.link)
     for page in owner, phone:
         wait_for_seat(page)
@@ -47,7 +48,7 @@ def test_owner_and_phone_wait_until_the_owner_approves_a_newcomer(visit, start_a
 
     expect(owner.get_by_text("You have not approved the computer Max.")).to_be_visible()
     expect(phone.locator("#primary")).to_contain_text("Your host must approve a computer")
-    expect(phone.get_by_role("button", name="Approve")).to_have_count(0)
+    expect(phone.get_by_role("button", name="Approve", exact=True)).to_have_count(0)
     press(owner, "Approve")
     for page in owner, phone:
         expect(page.locator("#primary")).to_contain_text("Pass")
@@ -66,7 +67,7 @@ def test_question_names_all_computers_and_lets_bets_come_down(show):
     page.locator("#tool-repeat").click()
     expect(page.get_by_text("You can’t bet until you approve Max 0").first).to_be_attached()
     page.locator("#tool-down").click()
-    page.locator("#bet-hard-8").dispatch_event("click")
+    page.locator("#bet-place-8").dispatch_event("click")
     ((_, operation),) = take_posted(page)
     assert "take_down" in str(operation)
     press(page, "Approve")
