@@ -47,7 +47,8 @@ def test_owner_and_phone_wait_until_the_owner_approves_a_newcomer(visit, start_a
         app.call(f"requests/{request['id']}/approve", {})
 
     expect(owner.get_by_text("You have not approved the computer Max.")).to_be_visible()
-    expect(phone.locator("#primary")).to_contain_text("Your host must approve a computer")
+    expect(phone.locator("#primary")).to_contain_text("Waiting for your host")
+    expect(phone.get_by_text("until your host approves Max, who could").first).to_be_visible()
     expect(phone.get_by_role("button", name="Approve", exact=True)).to_have_count(0)
     press(owner, "Approve")
     for page in owner, phone:

@@ -1,6 +1,6 @@
 /** @file Describes a bet, and says why it is closed. */
 
-import { errorText, formatAllNames, formatNames, nodeText } from "../lib/format.js";
+import { errorText, formatNames, nodeText } from "../lib/format.js";
 import { isOwner } from "../lib/viewer.js";
 import { hasText, inEnglish, t } from "../texts/catalog.js";
 
@@ -81,10 +81,14 @@ export function blockedReason(game) {
  */
 export const noBetsReason = (game) => blockedReason(game) || approvalReason(game);
 
+const NAMES_IN_REASON = 3;
+
 /** Return that the node takes no bet before its player approves a computer. @param {Game} game */
-function approvalReason({ view }) {
+export function approvalReason({ view }) {
   if (!view.unapproved.length) return "";
-  const names = formatAllNames(view.unapproved.map(({ name }) => name));
+  // The owner's question and the players sheet have room for all names.
+  const first = view.unapproved.slice(0, NAMES_IN_REASON).map(({ name }) => name);
+  const names = formatNames(first, view.unapproved.length);
   return t(isOwner ? "node.bet_needs_approval" : "node.bet_needs_host_approval", { names });
 }
 

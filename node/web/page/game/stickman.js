@@ -14,6 +14,7 @@ import { isBigScreen } from "../lib/viewer.js";
 import { msUntil } from "../net/clock.js";
 import { t } from "../texts/catalog.js";
 import { canAffordBet } from "./amounts.js";
+import { approvalReason } from "./bets.js";
 import { matchCall, stickmanCall } from "./calls.js";
 import { isHeldUp, outageOf } from "./model.js";
 
@@ -35,6 +36,10 @@ export function statusOf(game) {
   const result = amounts.length ? t(resultKey, { n: Math.abs(net) }) : tieText(game);
   const key = noticeKey(game);
   const [headline, hint] = key ? noticeTexts(game, key) : [callOf(game), hintOf(game, result)];
+  if (game.view.unapproved.length && !key && !game.rolling) {
+    const title = t("table.step.mustApprove.label");
+    return { headline: title, result, hint: approvalReason(game), net, isCall: false };
+  }
   if (game.isTapWaiting && !key && !game.rolling)
     return { headline, result: "", hint: t("table.hint.tapWaiting"), net, isCall: true };
   if (hasJustMoved(game) && (!key || key === "watching")) {
