@@ -57,6 +57,11 @@ async def check_public_url(
     return DiagnosticResult(CHECK_NAME, works, f"the address {url} {problem or 'works'}")
 
 
+def _loopback_advice(point: str) -> str:
+    """Return advice for the operator of an unattended server, who has started it with options."""
+    return f"{point} of 127.0.0.1, or name the proxy's address with --trusted-proxy"
+
+
 def explain_reply(reply: Response, port: int, *, is_loopback_only: bool = False) -> str:
     """Return what has answered in place of the guest server at `port`, and what to do."""
     point = f"point the proxy at port {port}"
@@ -83,7 +88,7 @@ def explain_reply(reply: Response, port: int, *, is_loopback_only: bool = False)
             answer = "has a proxy that cannot reach this table"
             advice = f"{point} of this computer, and check that no firewall is in between"
             if is_loopback_only:
-                advice = f"{point} of 127.0.0.1, or name the proxy's address with --trusted-proxy"
+                advice = _loopback_advice(point)
         case HTTPStatus.SWITCHING_PROTOCOLS | HTTPStatus.MISDIRECTED_REQUEST:
             answer, advice = "leads to another server", point
         case _ if HTTPStatus.OK <= status < HTTPStatus.MULTIPLE_CHOICES:
