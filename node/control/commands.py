@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import digest
 from node.control.requests import (
+    APPROVED_KEYS_MAX,
     AgreeToLobby,
     ApproveComputers,
     DecideAddress,
@@ -345,7 +346,7 @@ def _parse_group_command(words: Sequence[str], view: TableView) -> RemoteCommand
         case ["admit" | "restore" as word, *name]:
             return _parse_approval(" ".join(name), view, restores=word == "restore")
         case ["approve"] if view.unapproved:
-            return ApproveComputers(tuple(computer.key for computer in view.unapproved))
+            return ApproveComputers(tuple(each.key for each in view.unapproved[:APPROVED_KEYS_MAX]))
         case ["approve"]:
             return Refused("no computer at this table is waiting for your approval")
         case ["approve", *_]:

@@ -13,7 +13,6 @@ from msgspec import Meta
 from node.control.api import ALL_FIELDS, Caller, Request, Routes
 from node.errors import OperatorError
 from node.game.operations import Roll
-from node.game.params import PLAYERS_MAX
 from node.game.receipts import Receipt
 from node.group.next_table.commands import Cancel, Reconsider
 from node.lifecycle.node import Hosting, Joining
@@ -37,6 +36,8 @@ The delay lets the guests, who play in a browser through this node, receive the 
 """
 RULES_MAX = 128
 """The most rule changes that one request may contain. No game has this many rules."""
+APPROVED_KEYS_MAX = 512
+"""The most computers that one request approves, so that their keys fit into an HTTP body."""
 
 Name = Annotated[str, Meta(max_length=96)]
 Names = Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
@@ -205,7 +206,7 @@ class ApproveComputers(Request, frozen=True):
     listed there is ignored.
     """
 
-    keys: Annotated[tuple[Key, ...], Meta(max_length=PLAYERS_MAX)]
+    keys: Annotated[tuple[Key, ...], Meta(max_length=APPROVED_KEYS_MAX)]
 
     async def handle(self, caller: Caller) -> None:
         (await caller.node.at_table()).member.approve_computers({*map(bytes.fromhex, self.keys)})

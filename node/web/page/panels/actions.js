@@ -69,6 +69,14 @@ export async function approve(request) {
   post(`requests/${request.id}/approve`);
 }
 
+const APPROVED_KEYS_MAX = 512; // As in node/control/requests.py.
+
+/** Approve computers that are at the table. @param {string[]} keys */
+export async function approveComputers(keys) {
+  for (let start = 0; start < keys.length; start += APPROVED_KEYS_MAX)
+    await post("computers/approve", { keys: keys.slice(start, start + APPROVED_KEYS_MAX) });
+}
+
 export const votesNeeded = () => (game.validators.length > 1 ? t("panels.confirm.votes") : "");
 
 export async function endGame() {

@@ -85,7 +85,7 @@ function approvalNotice(computers) {
     isUrgent: true,
     isQuestion: true,
     needsConfirmation: true,
-    accept: [t("panels.notices.approve"), () => actions.post("computers/approve", { keys })],
+    accept: [t("panels.notices.approve"), () => actions.approveComputers(keys)],
     refuse: [t("panels.players.leave"), actions.leave],
   };
 }
