@@ -180,6 +180,7 @@ AREAS = {
                 "approve",
                 "forget",
             ),
+            "node/group/unapproved.py": (),
             "node/group/open_group.py": ("_open_session", "known_name"),
             "node/group/join_requests.py": (
                 "advertisement",
@@ -204,6 +205,7 @@ AREAS = {
             "tests/node/group/test_next_table.py",
             "tests/node/group/test_seats_at_nodes.py",
             "tests/node/group/test_roster.py",
+            "tests/node/group/test_unapproved.py",
             "tests/node/group/test_peers.py",
             "tests/node/group/test_cluster.py",
             "tests/node/group/test_cluster_by_hand.py",

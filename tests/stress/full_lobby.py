@@ -36,6 +36,8 @@ async def play_three_tables(root: Path, report: Callable[[str], None]) -> None:
         await until_voting(players)
         report(f"full lobby: {len(players)} computers are at one table")
 
+        for player in followers:
+            await player.approve_computers()
         await bet_on_pass(followers)
         while (await followers[0].view()).own.bets:
             await roll_once(followers)

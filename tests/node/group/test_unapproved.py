@@ -169,6 +169,24 @@ async def test_newcomer_clicks_once_and_without_a_vote_ignores_other_followers(t
         await second.view(lambda view: asked_about(view) == ["Ben", "Dev"])
 
 
+async def test_honest_evening_with_a_latecomer_and_a_closed_lid_asks_only_the_latecomer(tmp_path):
+    async with party(tmp_path) as group:
+        anna, *others = founders = await group.table("Anna", "Ben", "Carla")
+        dev = await bring(group, "Dev", *founders, options=NodeOptions())
+        await dev.approve_computers()
+        await dev.view(lambda view: view.own.votes)
+        for player in anna, dev:
+            await player.go_home()
+        moved = await continue_with(*others)
+        for player in anna, dev:
+            resume(player)
+            offered = await player.view(lambda view: view.offer)
+            await player.control.call(NextGame(shown=offered.next_game.shown))
+            await player.view(lambda view: view.chain == moved.chain and view.own.votes)
+        for player in *founders, dev:
+            await bet(player)
+
+
 async def test_bet_that_waits_for_the_node_to_catch_up_is_checked_afterwards(tmp_path):
     async with party(tmp_path) as group:
         (anna,) = await group.table("Anna")

@@ -114,6 +114,8 @@ def test_three_in_a_line_find_each_other_and_play_and_the_far_one_returns_after_
             press(page, "Approve")
         carla.wait_for_stage("table")
         carla.wait_for_view(lambda view: "through Ben" in view["connections"])
+        far.get_by_text("You have not approved 2 computers").wait_for()
+        press(far, "Approve")
         press(far, re.compile(r"^Players"))
         for name, path in ("Anna", "Through Ben"), ("Ben", "Bluetooth"):
             expect(

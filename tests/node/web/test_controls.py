@@ -114,6 +114,9 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     press(ben, "Continue without Carla")
     shows(anna, "2 of 2 computers connected")
     shows(anna, "Locked")
+    for page in anna, ben:  # This table was stored without rosters.
+        shows(page, "You have not approved the computer Carla.")
+        press(page, "Approve")
 
     open_players(anna)
     press(anna, "End game")

@@ -42,8 +42,8 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     expect(phone.get_by_role("button", name="Take a seat")).to_be_in_viewport(ratio=0.99)
     ask_for_seat(phone, "Anna")
     shows(phone, "You’re in, Anna.")
-    for page, row in (screen, "Anna"), (phone, "Anna (you)"):
-        expect(page.locator(".arrivals .who")).to_have_text([row])
+    for page, rows in (screen, ["Anna"]), (phone, ["Anna (table)", "Anna (you)"]):
+        expect(page.locator(".arrivals .who")).to_have_text(rows)
         expect(page.get_by_role("heading", name="1 player is here")).to_be_visible()
     screen.get_by_role("button", name="Start now").click()
     names = screen.locator(".big-screen #players .player-name b")
@@ -51,7 +51,7 @@ def test_table_screen_runs_the_game_and_is_in_no_result(
     expect(screen.locator("#join-code img")).to_be_visible()
     assert_accessible(screen)
     phone.locator("#open-players").click()
-    expect(phone.locator(".roster .who b")).to_have_text(["Anna’s computer", "Anna (you)"])
+    expect(phone.locator(".roster .who b")).to_have_text(["Anna (table)", "Anna (you)"])
     expect(phone.locator(".roster .net")).to_have_count(1)
     phone.keyboard.press("Escape")
 
