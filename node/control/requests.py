@@ -42,7 +42,7 @@ APPROVED_KEYS_MAX = 512
 Name = Annotated[str, Meta(max_length=96)]
 Names = Annotated[tuple[Name, ...], Meta(max_length=MEMBERS_MAX)]
 Shown = Annotated[str, Meta(max_length=64)]
-Key = Annotated[str, Meta(pattern="^[0-9a-f]{64}$")]
+Key = Annotated[str, Meta(pattern="^[0-9a-f]{64}$", max_length=64)]
 
 
 @ROUTES.add()
