@@ -14,17 +14,17 @@ import trio
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard, patch_in_thread
 from netsim.model.host import WALL_MS_START
 from netsim.model.process import PROCESS, process_time, true_time
+from node.game.versions import NEWEST_RULES
 from node.lifecycle import open_table
 from node.network import upnp
 from node.recording import quotes
-from node.replica.genesis import RULES_VERSION
 from node.storage import files, internet, keystore
 from node.web.state import feed
 from node.web.static_files import PAGE_VARIABLE
 
 WORKER_SECONDS = 0.001
 """The time that work in a worker thread takes. Other tasks run meanwhile, as they really do."""
-VERSION = (RULES_VERSION, 0, 1, 0)
+VERSION = (NEWEST_RULES, 0, 1, 0)
 """The version of simulated nodes. It keeps a run's digest independent of the installed release."""
 VARIABLES = {
     upnp.DISABLE_VARIABLE: "1",

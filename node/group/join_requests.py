@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from node.clock import monotonic_ms
 from node.errors import ErrorCode, OperatorError
+from node.game.versions import NEWEST_RULES
 from node.group.admission.credentials import PhoneRequest
 from node.group.admission.policy import AdmissionFacts, Held, PhoneVerdict, verified_applicant
 from node.group.admission.refusals import refusal_answer
@@ -22,7 +23,6 @@ from node.network.address_book import AddressEntry
 from node.network.interfaces import address_group, is_address_group
 from node.network.invite import Invite
 from node.network.mdns import DiscoveredTable
-from node.replica.genesis import RULES_VERSION
 from node.storage import keystore
 from node.texts import Text, Wording
 from node.views.lobby import AddressState, AddressView, JoinRequestView
@@ -256,7 +256,7 @@ class JoinRequestHandler:
             self.version_text = versions_text(
                 [(own_name, keystore.VERSION), (sender.nickname, link.peer_version)]
             )
-        if link.peer_version[0] != RULES_VERSION:
+        if link.peer_version[0] != NEWEST_RULES:
             return Answer(refusal=OTHER_RULES_REFUSAL)
         is_nearby = (
             self._is_open_to_nearby and not presence.secret and link.path.name != BROKER_PATH

@@ -18,6 +18,7 @@ import trio
 from msgspec.structs import replace
 
 from consensus.encoding import DecodeError
+from node.game.versions import NEWEST_RULES
 from node.group.next_table.facts import PeerLink
 from node.group.presence import (
     PRESENCE_BYTES_MAX,
@@ -29,7 +30,6 @@ from node.group.presence import (
 from node.network.channel import Channel
 from node.network.frames import ServiceFrame
 from node.network.mesh import PAUSE_FACTOR, Mesh
-from node.replica.genesis import RULES_VERSION
 from node.watched import Watched
 from transport.base import LinkClosed, LinkFault, split_remote
 from transport.endpoint import NON_MEMBER_LINKS_MAX
@@ -356,7 +356,7 @@ class Peers:
         may_list_members = is_asking and not peer.is_member
         if len(frame) > PRESENCE_BYTES_MAX and not may_list_members:
             return False
-        has_same_rules = peer.link.peer_version[0] == RULES_VERSION
+        has_same_rules = peer.link.peer_version[0] == NEWEST_RULES
         parse = parse_presence if has_same_rules else parse_presence_of_other_rules
         try:
             presence = parse(frame, peer.link.peer)

@@ -8,6 +8,7 @@ from functools import partial
 from consensus.encoding import DecodeError
 from consensus.protocol.effects import NOTHING_RECOVERED, Recovered
 from node.errors import OperatorError
+from node.game.versions import KNOWN_RULES
 from node.group.presence import Computer
 from node.network.address_book import (
     AddressBook,
@@ -16,7 +17,6 @@ from node.network.address_book import (
     load_address_book,
     validate_address_entry,
 )
-from node.replica.genesis import RULES_VERSION
 from node.replica.replica import Replica
 from node.results.result_keeper import ResultKeeper, is_stored
 from node.results.result_store import ResultStore
@@ -129,7 +129,7 @@ def recover_results(
         log.warning("result skipped reason=%s", message)
     for chain_id in data_dir.table_ids():
         table_dir, stored = data_dir.table_dir(chain_id), results.own(chain_id)
-        has_other_rules = stored is not None and stored.summary.rules_version != RULES_VERSION
+        has_other_rules = stored is not None and stored.summary.rules_version not in KNOWN_RULES
         if chain_id == running or has_other_rules or not exists(table_dir.table):
             continue
         try:

@@ -10,12 +10,13 @@ import msgspec
 from consensus.crypto.signing import is_acceptable_key
 from consensus.encoding import Bytes32, DecodeError, Record, decode_as, digest, encode
 from node.errors import OperatorError
-from node.replica.genesis import ADDRESSES_MAX, RULES_VERSION, SECRET_BYTES, AddressText, Bytes16
+from node.game.versions import NEWEST_RULES
+from node.replica.genesis import ADDRESSES_MAX, SECRET_BYTES, AddressText, Bytes16
 from node.storage.internet import InternetSettings, Servers, validate_servers
 from node.storage.table_file import validate_addresses
 from node.texts import Text, TextValue, Wording
 
-INVITE_PREFIX = f"bitcraps{RULES_VERSION}:"
+INVITE_PREFIX = f"bitcraps{NEWEST_RULES}:"
 INVITE_CHARS_MAX = 2048
 INVITE_BYTES_MIN = 48
 """Minimum size of an encoded invite: its group id and host key alone take this much."""
@@ -77,7 +78,7 @@ class Invite(Record, frozen=True):
 
 
 class OtherRulesError(OperatorError):
-    """The invite is well-formed, but comes from a program with a different `RULES_VERSION`."""
+    """The invite is well-formed, but comes from a program with a different `NEWEST_RULES`."""
 
     def __init__(self, message: Wording, invite: Invite, *, is_older: bool) -> None:
         """Keep `invite`, so that the player can tell its sender that the rules versions differ."""
@@ -136,10 +137,10 @@ def rules_version_of(text: str) -> int | None:
 
 def _decode_invite(version: int, text: str) -> Invite:
     """Decode and validate the invite at the start of `text`, ignoring anything after it."""
-    if version == RULES_VERSION:
+    if version == NEWEST_RULES:
         return _decode_fields(text)
-    versions: dict[str, TextValue] = {"theirs": str(version), "ours": str(RULES_VERSION)}
-    is_older = version < RULES_VERSION
+    versions: dict[str, TextValue] = {"theirs": str(version), "ours": str(NEWEST_RULES)}
+    is_older = version < NEWEST_RULES
     message = Text("invite_older", versions) if is_older else Text("invite_newer", versions)
     try:
         invite = _decode_fields(text)

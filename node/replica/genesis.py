@@ -23,13 +23,10 @@ from consensus.encoding import (
 )
 from node.game.options import Bit
 from node.game.params import CHIPS_MAX, PEOPLE_MAX, Chips, GameParams, decode_params
+from node.game.versions import KNOWN_RULES, NEWEST_RULES
 from node.replica.key_binding import Binding, BoundKeys
 from node.replica.names import NAME_CHARS_MAX, name_key, validate_name
 
-RULES_VERSION = 19
-"""Version of all rules that determine a table's state. Descriptors and invites contain it, so nodes
-with different versions report the mismatch instead of diverging.
-"""
 MEMBERS_MAX = 16
 ORIGINS_MAX = 32
 """How many of a game's earlier tables a descriptor names. The oldest are dropped first."""
@@ -98,7 +95,7 @@ class Descriptor(Record, frozen=True):
         start: The `start_hash` of the carried state, in which members have their earlier slots.
     """
 
-    version: Annotated[int, msgspec.Meta(ge=RULES_VERSION, le=RULES_VERSION)]
+    version: Annotated[int, msgspec.Meta(ge=KNOWN_RULES[0], le=NEWEST_RULES)]
     name: Text
     nonces: Annotated[tuple[Bytes16, ...], msgspec.Meta(max_length=MEMBERS_MAX)]
     members: Annotated[tuple[MemberKeys, ...], msgspec.Meta(min_length=1, max_length=MEMBERS_MAX)]
@@ -158,7 +155,7 @@ def build_descriptor(
     opening = tuple((stacks or {}).get(member.identity, buy_in) for member in ordered)
     drawn = tuple((nonces or {}).get(member.identity, nonce) for member in ordered)
     return Descriptor(
-        RULES_VERSION, name, drawn, ordered, validator_slots, opening, params, group or nonce,
+        NEWEST_RULES, name, drawn, ordered, validator_slots, opening, params, group or nonce,
         int(keeps_stacks), continues, tuple(people[:PEOPLE_MAX]),
     )  # fmt: skip
 

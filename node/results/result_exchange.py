@@ -25,10 +25,10 @@ from consensus.crypto.signing import verify
 from consensus.encoding import Bytes32, DecodeError, Record, Uint, decode_as, encode
 from consensus.protocol.effects import Recovered
 from node.errors import OperatorError
+from node.game.versions import KNOWN_RULES
 from node.network.channel import Channel
 from node.network.frames import ServiceFrame
 from node.network.mesh import Mesh
-from node.replica.genesis import RULES_VERSION
 from node.results.evidence import merge_result, verify_result
 from node.results.result_store import FILE_BYTES_MAX, ResultStore, Source
 from node.results.summary import Result, Status, summary_id
@@ -224,7 +224,7 @@ class ResultExchange:
         if best is None:
             return offer.chain_id not in self._store.labels.empty
         summary = best.summary
-        if summary.rules_version != RULES_VERSION:
+        if summary.rules_version not in KNOWN_RULES:
             return not best.is_verified and best.id != offer.id
         if not best.is_verified:
             return True
@@ -282,7 +282,7 @@ class ResultExchange:
         summary = result.summary
         if (summary.group, summary.chain_id) != (self._group, chain_id):
             return "it belongs to another group or table"
-        if summary.rules_version != RULES_VERSION:
+        if summary.rules_version not in KNOWN_RULES:
             return result, Source.UNVERIFIED
         proved = verify_result(result, verify)
         if isinstance(proved, str):

@@ -12,9 +12,9 @@ from consensus.encoding import DecodeError
 from node import system
 from node.errors import ErrorCode, OperatorError, trying_to
 from node.game.params import GameParams
+from node.game.versions import KNOWN_RULES
 from node.proofs.replay import MissingError, RefutedError
 from node.recording.ring_buffer import RING_DIR
-from node.replica.genesis import RULES_VERSION
 from node.results.evidence import read_evidence
 from node.results.order import interleave
 from node.results.result_store import ResultStore, Source
@@ -283,7 +283,7 @@ def previous_params(game: StoredGame, results: ResultStore) -> GameParams | None
     """
     params = None if game.table is None else params_of(game.table)
     result = results.get(game.chain_id)
-    if result is not None and result.summary.rules_version == RULES_VERSION:
+    if result is not None and result.summary.rules_version in KNOWN_RULES:
         with suppress(DecodeError, MissingError, RefutedError):
             state = read_evidence(result.evidence, verify, is_trusted=True).state
             return replace(state.game.params, hall=int(state.membership.is_hall))

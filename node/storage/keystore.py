@@ -28,7 +28,7 @@ from consensus.crypto.signing import (
 from consensus.encoding import DecodeError, Record, decode_as, encode
 from node import __version__
 from node.errors import OperatorError, trying_to
-from node.replica.genesis import RULES_VERSION
+from node.game.versions import NEWEST_RULES
 from node.storage.files import (
     exists,
     make_private,
@@ -38,7 +38,7 @@ from node.storage.files import (
 )
 from transport.link import NO_CHAIN, Credentials
 
-VERSION = (RULES_VERSION, *map(int, re.findall(r"\d+", __version__)[:3]))
+VERSION = (NEWEST_RULES, *map(int, re.findall(r"\d+", __version__)[:3]))
 """The rules version and the three release numbers, which a node states in each link handshake."""
 SECRET_BYTES = 32
 LINK_SALT_BYTES = 16

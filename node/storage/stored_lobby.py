@@ -11,7 +11,7 @@ from msgspec import Meta
 from consensus.encoding import Record, encode
 from node import system
 from node.errors import DiskError, OperatorError, trying_to
-from node.replica.genesis import RULES_VERSION
+from node.game.versions import KNOWN_RULES, NEWEST_RULES
 from node.storage.config import DataDir
 from node.storage.files import is_present, read_choices, write_atomic
 from node.storage.internet import InternetSettings
@@ -44,7 +44,7 @@ class StoredLobby(Record, frozen=True):
     previous: bytes
     keeps_stacks: bool
     internet: Annotated[tuple[InternetSettings, ...], Meta(max_length=1)] = ()
-    rules_version: int = RULES_VERSION
+    rules_version: int = NEWEST_RULES
 
     def can_reopen(self, data_dir: DataDir) -> bool:
         """Return False after an update of the rules, or if another table has become current.
@@ -52,7 +52,7 @@ class StoredLobby(Record, frozen=True):
         That is the lobby's own table if the node crashed just after it had started the game.
         Raises `DiskError`.
         """
-        return self.rules_version == RULES_VERSION and self.last_table == last_table_id(data_dir)
+        return self.rules_version in KNOWN_RULES and self.last_table == last_table_id(data_dir)
 
 
 def last_table_id(data_dir: DataDir) -> str:

@@ -25,11 +25,11 @@ from node.errors import OperatorError
 from node.game.params import GameParams, decode_params
 from node.game.registry import rules_of_table
 from node.game.rules import GameRules
+from node.game.versions import KNOWN_RULES, NEWEST_RULES
 from node.replica.effects import PeerId
 from node.replica.genesis import (
     ACCEPT_BYTES_MAX,
     MEMBERS_MAX,
-    RULES_VERSION,
     Addresses,
     Descriptor,
     Join,
@@ -212,7 +212,7 @@ def load_table(path: Path) -> Table:
     remedy = "restore it from a backup or from another player's computer, or open a new table"
     data = read_checksummed(path, TABLE_TAG, TABLE_BYTES_MAX, remedy=remedy)
     try:
-        if (version := _rules_version(data)) != RULES_VERSION:
+        if (version := _rules_version(data)) not in KNOWN_RULES:
             raise OtherVersionError(_version_mismatch_message(path.parent, version))
         record = decode_as(data, SignedTable)
     except DecodeError as error:
@@ -242,11 +242,11 @@ def _rules_version(data: bytes) -> int:
 
 
 def _version_mismatch_message(directory: Path, version: int) -> str:
-    is_newer = version > RULES_VERSION
+    is_newer = version > NEWEST_RULES
     advice = "update BitCraps" if is_newer else "start a new game, which keeps your standings"
     return (
         f"the table in {directory} uses rules version {version}, but this version of "
-        f"BitCraps uses {RULES_VERSION}: {advice}"
+        f"BitCraps uses {NEWEST_RULES}: {advice}"
     )
 
 

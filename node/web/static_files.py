@@ -27,7 +27,7 @@ from msgspec import Struct
 
 from consensus.encoding import encode
 from node.errors import OperatorError
-from node.replica.genesis import RULES_VERSION
+from node.game.versions import NEWEST_RULES
 from node.web.catalogs import read_catalog, with_fallback
 from node.web.http.server import Headers, HttpRequest, Response
 
@@ -184,7 +184,7 @@ class _Build(Struct, frozen=True, dict=True):
 
     @cached_property
     def id(self) -> str:
-        return f"{RULES_VERSION}-{sha256(encode(list(self.files.items()))).hexdigest()[:16]}"
+        return f"{NEWEST_RULES}-{sha256(encode(list(self.files.items()))).hexdigest()[:16]}"
 
     @cached_property
     def page(self) -> WebPage:

@@ -14,8 +14,8 @@ from netsim.tiers.node.browser import Browser, Json
 from netsim.tiers.node.live_protocol import RefusedError
 from node.control.requests import DecideAddress, LetBack, RemovePlayer, ResetInvite, Submit
 from node.game.operations import SetPaused
+from node.game.versions import NEWEST_RULES
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
-from node.replica.genesis import RULES_VERSION
 from node.storage.player import unlock_keys
 from node.storage.table_file import load_table
 from node.views.table import TableView
@@ -244,7 +244,7 @@ async def test_node_joins_with_the_invite_that_its_command_had_before_an_update(
 ) -> None:
     cluster = Cluster(computers)
     code = await cluster.start("A")
-    cluster.invite = cluster.invite.replace(INVITE_PREFIX, f"bitcraps{RULES_VERSION - 1}:")
+    cluster.invite = cluster.invite.replace(INVITE_PREFIX, f"bitcraps{NEWEST_RULES - 1}:")
     assert await cluster.start("B") == code
     await cluster.wait_for_votes("A", "B")
 
@@ -254,7 +254,7 @@ def test_node_refuses_the_invite_of_a_newer_version(tmp_path: Path) -> None:
     (secret := tmp_path / "secret").write_text(32 * "s")
     invite = format_invite(Invite(bytes(16), KEYS[0].identity.public_key, b"", ("127.0.0.1:9",)))
     _, errors = run_checked(
-        "join", invite.replace(INVITE_PREFIX, f"bitcraps{RULES_VERSION + 1}:"), "--unattended",
+        "join", invite.replace(INVITE_PREFIX, f"bitcraps{NEWEST_RULES + 1}:"), "--unattended",
         "--public-url", URL, "--cluster-secret", secret, "--data", tmp_path / "B", code=2,
     )  # fmt: skip
     assert "you need to update BitCraps" in errors

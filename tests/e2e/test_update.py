@@ -50,7 +50,7 @@ __all__ = ["room"]
 pytestmark = pytest.mark.extended
 
 CHANGES = (
-    ("replica/genesis.py", "\nRULES_VERSION = ", "\nRULES_VERSION = 1 + "),
+    ("game/versions.py", "\nNEWEST_RULES = ", "\nNEWEST_RULES = 1 + "),
     ("game/params.py", "\n    kb_per_minute:", "\n    added: int = 0\n    kb_per_minute:"),
     ("web/static/index.html", "<title>", '<meta name="newer" /><title>'),
 )

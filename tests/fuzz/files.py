@@ -26,6 +26,7 @@ from node.cli.main import run_command
 from node.game.receipts import RollResult
 from node.game.registry import rules_of_table
 from node.game.session import seats_root_of
+from node.game.versions import NEWEST_RULES
 from node.proofs.bet_outcome import BetId
 from node.proofs.checkpoint import Checkpoint, CheckpointProof, own_checkpoint, verify_checkpoint
 from node.proofs.receipt import OperationPart
@@ -34,7 +35,7 @@ from node.proofs.verifier import MAGIC, Bundle, RollPart, SessionPart
 from node.recording.entries import RUN_REPORT
 from node.recording.ring_buffer import RING_DIR, SEGMENT_ENTRIES_MAX, build_ring_files
 from node.replica.epoch_change import Leaf
-from node.replica.genesis import RULES_VERSION, build_descriptor, chain_id_of
+from node.replica.genesis import build_descriptor, chain_id_of
 from node.replica.key_binding import prove_key
 from node.replica.replica import Replica
 from node.replica.state import StateRoots, chain_digest, decode_snapshot, encode_snapshot
@@ -223,7 +224,7 @@ def _result_seeds() -> Iterator[bytes]:
         read_evidence(build_evidence(game.signed_table, block.state, final, ()), verify)
     )
     yield encode(result)
-    yield encode(Result(replace(result.summary, rules_version=RULES_VERSION + 1), b""))
+    yield encode(Result(replace(result.summary, rules_version=NEWEST_RULES + 1), b""))
 
 
 def _feed_result(data: bytes, sandbox: Sandbox) -> bool:

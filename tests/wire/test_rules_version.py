@@ -1,4 +1,4 @@
-"""A change of the replicated rules needs a new `RULES_VERSION`.
+"""A change of the replicated rules needs a new `NEWEST_RULES`.
 
 The golden file has a fingerprint of each record, code, constant and bet that decides a table's
 state. It does not cover the logic of sessions and membership, only their records and constants.
@@ -24,14 +24,14 @@ from consensus.encoding import Record
 from node.game.craps.params import CrapsParams
 from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_in_hand, valid_rules
 from node.game.rules import CatalogEntry, GameRules
-from node.replica.genesis import RULES_VERSION
+from node.game.versions import NEWEST_RULES
 
 ROOT = Path(__file__).parents[2]
 GOLDEN = ROOT / "tests/data/wire/rules.json"
 REPLICA_MODULES = ("execution", "genesis", "membership", "names", "state")
-LOCAL_MODULES = re.compile(r"\.(bet_\w+|felt|odds|packed_vector|parsing)$")
+LOCAL_MODULES = re.compile(r"\.(bet_\w+|felt|odds|packed_vector|parsing|versions)$")
 """The modules of `node.game` that only display, parse, analyze or compute."""
-NOT_RULES = ("RULES_VERSION", "RULES_CACHE_SIZE", "VALUES_CACHED_MAX", "NO_YES", "NO_BET", "GAMES")
+NOT_RULES = ("RULES_CACHE_SIZE", "VALUES_CACHED_MAX", "NO_YES", "NO_BET", "GAMES")
 ROLLS = 4
 """Each bet is followed for this many rolls. Longer bets are covered by their pay tables."""
 
@@ -112,21 +112,21 @@ def check_rules(path: Path, version: int, rules: Mapping[str, str], *, rewrite: 
     """Compare `rules` with the file at `path`, which is rewritten only for a higher `version`."""
     recorded = json.loads(path.read_bytes())
     if version > recorded["version"]:
-        assert rewrite, "RULES_VERSION was raised: run `make generated`"
+        assert rewrite, "NEWEST_RULES was raised: run `make generated`"
         path.write_bytes(
             json.dumps({"version": version, "rules": rules}, indent=1).encode() + b"\n"
         )
         return
     changed = {name: rules.get(name) for name, _ in rules.items() ^ recorded["rules"].items()}
-    assert version == recorded["version"], "RULES_VERSION must never go down"
+    assert version == recorded["version"], "NEWEST_RULES must never go down"
     assert not changed, (
-        f"the rules have changed: {changed}. Raise RULES_VERSION in node/replica/genesis.py, and "
+        f"the rules have changed: {changed}. Raise NEWEST_RULES in node/game/versions.py, and "
         f"run `make generated`. If you only moved or named something, edit {path.name} by hand."
     )
 
 
 def test_rules_are_those_recorded_for_the_rules_version(rewrite: bool) -> None:
-    check_rules(GOLDEN, RULES_VERSION, fingerprints(), rewrite=rewrite)
+    check_rules(GOLDEN, NEWEST_RULES, fingerprints(), rewrite=rewrite)
 
 
 @pytest.mark.parametrize("rules", [{}, {"field": "b"}, {"field": "a", "fire": "c"}])
@@ -136,7 +136,7 @@ def test_changed_rules_are_rewritten_only_with_a_higher_version(
     path = tmp_path / "rules.json"
     path.write_bytes(b'{"version": 2, "rules": {"field": "a"}}')
     for version, rewrite in ((1, True), (2, True), (2, False), (3, False)):
-        with pytest.raises(AssertionError, match="RULES_VERSION"):
+        with pytest.raises(AssertionError, match="NEWEST_RULES"):
             check_rules(path, version, rules, rewrite=rewrite)
     check_rules(path, 3, rules, rewrite=True)
     check_rules(path, 3, rules, rewrite=False)
@@ -153,4 +153,4 @@ def test_documents_state_the_current_rules_version() -> None:
         for number in re.findall(pattern, path.read_text("utf-8"))
     ]
     assert stated
-    assert [name for name, number in stated if number != RULES_VERSION] == []
+    assert [name for name, number in stated if number != NEWEST_RULES] == []

@@ -9,6 +9,7 @@ import trio
 from msgspec.structs import replace
 
 from node.errors import OperatorError
+from node.game.versions import NEWEST_RULES
 from node.group.admission.policy import verified_applicant
 from node.group.admission.refusals import LOBBY_FULL_CODE
 from node.group.copy_warnings import COPY_FOUND
@@ -47,7 +48,7 @@ from node.network.broker_links import open_rendezvous, watch_outage
 from node.network.interfaces import announced_addresses, reserve_port
 from node.network.invite import Invite
 from node.network.invite_dialing import dial_inviter
-from node.replica.genesis import RULES_VERSION, Descriptor, chain_id_of, lobby_id_of
+from node.replica.genesis import Descriptor, chain_id_of, lobby_id_of
 from node.results.stored_games import latest_game, list_games
 from node.storage import keystore
 from node.storage.config import load_internet
@@ -477,7 +478,7 @@ async def report_version(nickname: str, invite: Invite) -> None:
     presence = Presence(own, requests=(SignedRequest(b""),), secret=invite.secret)
     with trio.move_on_after(REPORT_SECONDS), suppress(OperatorError, LinkClosed):
         async with aclosing(await dial_inviter(keys, invite, None, None)) as link:
-            if link.peer_version[0] != RULES_VERSION:
+            if link.peer_version[0] != NEWEST_RULES:
                 await link.send([presence_frame(presence)])
                 while True:  # The inviter closes the link once it has answered.
                     await link.receive()

@@ -17,9 +17,9 @@ import trio
 from node.cli.main import run_command
 from node.game.params import decode_params
 from node.game.registry import CHECKING_EDGES
+from node.game.versions import NEWEST_RULES
 from node.group.roles import joiner
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
-from node.replica.genesis import RULES_VERSION
 from node.storage.config import DataDir
 from node.storage.files import write_file
 from node.storage.keystore import Keys
@@ -330,12 +330,12 @@ def test_join_prompts_for_the_invite_at_a_terminal(
         (["join", f"{INVITE_PREFIX}hellohello"], "the invite is damaged"),
         (
             ["join", "bitcraps1:hellohello"],
-            f"rules version 1, but this BitCraps uses version {RULES_VERSION}: ask the host",
+            f"rules version 1, but this BitCraps uses version {NEWEST_RULES}: ask the host",
         ),
         (
-            ["join", f"bitcraps{RULES_VERSION + 1}:hellohello"],
-            f"rules version {RULES_VERSION + 1}, but "
-            f"this BitCraps uses version {RULES_VERSION}: you need to update",
+            ["join", f"bitcraps{NEWEST_RULES + 1}:hellohello"],
+            f"rules version {NEWEST_RULES + 1}, but "
+            f"this BitCraps uses version {NEWEST_RULES}: you need to update",
         ),
         (["join", f"{INVITE_PREFIX}!"], "the invite is cut off"),
         (["join"], "no invite: pass it as an argument, or pass `-`"),

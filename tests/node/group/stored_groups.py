@@ -10,10 +10,11 @@ import trio
 from node.control.control import Control
 from node.control.requests import NextGame
 from node.game.params import GameParams, encode_params
+from node.game.versions import NEWEST_RULES
 from node.group.roster import Entry, Roster, save_roster
 from node.lifecycle.node import Node, NodeOptions
 from node.lifecycle.open_table import OpenTable
-from node.replica.genesis import RULES_VERSION, build_descriptor
+from node.replica.genesis import build_descriptor
 from node.results.result_store import ResultStore, Source
 from node.results.summary import PlayerResult, Result, Status, Summary
 from node.storage.config import DataDir
@@ -71,7 +72,7 @@ def earlier_results(directory: Path, owner: str, carla_stack: int = 8_400) -> Re
         for name in NAMES[:-1]
     )
     summary = Summary(
-        group=GROUP, chain_id=OTHER_CHAIN, name="friday", rules_version=RULES_VERSION, height=9,
+        group=GROUP, chain_id=OTHER_CHAIN, name="friday", rules_version=NEWEST_RULES, height=9,
         time_ms=1, status=Status.ENDED, founders=(), validators=(), bank_opening=0, bank_closing=0,
         on_hold=0, players=players,
     )  # fmt: skip

@@ -10,10 +10,10 @@ from msgspec.structs import replace
 from netsim.cluster.genesis import build_signed_table
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
+from node.game.versions import NEWEST_RULES
 from node.group.roles.lobby_host import NewTable
 from node.group.stored_tables import store_new_table
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
-from node.replica.genesis import RULES_VERSION
 from node.replica.membership import OpenHall
 from node.results.result_store import ResultStore, Source
 from node.results.stored_games import list_games, previous_params
@@ -57,7 +57,7 @@ def test_hidden_player_does_not_dial_a_host_who_has_updated(tmp_path: Path) -> N
     with socket.create_server((HOST, 0)) as host:
         addresses = (f"{HOST}:{host.getsockname()[1]}",)
         invite = Invite(table.descriptor.group, keys.identity.public_key, b"", addresses)
-        link = format_invite(invite).replace(INVITE_PREFIX, f"bitcraps{RULES_VERSION + 1}:")
+        link = format_invite(invite).replace(INVITE_PREFIX, f"bitcraps{NEWEST_RULES + 1}:")
         assert "you need to update" in usage_error("join", "--data", tmp_path, link)
         host.settimeout(0)
         with pytest.raises(BlockingIOError):
@@ -83,7 +83,7 @@ async def test_parameters_are_inherited_only_under_the_same_rules(tmp_path: Path
     game, result = replace(game, table=None), results.get(game.chain_id)
     assert result is not None
     assert previous_params(game, results) is not None
-    summary = replace(result.summary, rules_version=RULES_VERSION - 1)
+    summary = replace(result.summary, rules_version=NEWEST_RULES - 1)
     older = ResultStore(tmp_path / "older", anna.keys.identity.public_key)
     assert older.add(replace(result, summary=summary), Source.OWN)
     assert previous_params(game, older) is None

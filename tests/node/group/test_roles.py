@@ -15,6 +15,7 @@ from netsim.cluster.genesis import build_signed_table
 from node.control.requests import LetBack, NextGame, RemovePlayer, StartGame
 from node.errors import OperatorError
 from node.game.params import encode_params
+from node.game.versions import NEWEST_RULES
 from node.group.driver import Driver
 from node.group.next_table.commands import TakeSeat
 from node.group.next_table.offers import Offer
@@ -29,7 +30,7 @@ from node.group.stored_tables import make_current, store_new_table
 from node.lifecycle.node import NodeOptions
 from node.network.address_book import AddressEntry, genesis_entries
 from node.network.invite import Invite, parse_invite
-from node.replica.genesis import RULES_VERSION, Join
+from node.replica.genesis import Join
 from node.replica.membership import Admit, EndGame, Remove, SetLocked
 from node.storage.config import DataDir, load_internet
 from node.storage.internet import InternetOptions, InternetSettings
@@ -152,7 +153,7 @@ async def test_only_a_nearby_computer_without_an_old_link_may_ask_uninvited_and_
 async def test_notice_of_another_version_outlasts_the_next_applicant(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, invite = await open_lobby_or_table(group)
-        newer = await visit(group.nursery, invite, "Ben", version=(RULES_VERSION + 1, 0, 0, 0))
+        newer = await visit(group.nursery, invite, "Ben", version=(NEWEST_RULES + 1, 0, 0, 0))
         assert await newer.ask(invite)
         assert not await (await visit(group.nursery, invite, "Bob")).ask(invite)
         assert "Ben" in str((await ann.node.driver()).requests.version_text)

@@ -9,6 +9,7 @@ from msgspec.structs import astuple, replace
 from consensus.encoding import DecodeError, encode
 from node.cli.main import run_command
 from node.game.params import GameParams, encode_params
+from node.game.versions import NEWEST_RULES
 from node.group.presence import (
     Computer,
     Presence,
@@ -18,7 +19,6 @@ from node.group.presence import (
     presence_frame,
 )
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
-from node.replica.genesis import RULES_VERSION
 from node.storage.config import Config, DataDir
 from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import member_of
@@ -40,7 +40,7 @@ from transport.base import Counters
 from transport.endpoint import LinkListener
 from transport.link import Link
 
-NEWER_RULES = (RULES_VERSION + 1, 9, 0, 0)
+NEWER_RULES = (NEWEST_RULES + 1, 9, 0, 0)
 REQUEST_OF_0_5_0 = bytes.fromhex(
     "8d981883845820f9a7ff645447ba551d0196035a27269d89f989175a28b57aa6fb37ee199643ea5820c045685bd58e"
     "e88cae049d0702e667766a4a4564c8723ce58f4a79327335fd17582006da66d91d6d0e0591e637cc9172113a2745d5"
@@ -83,7 +83,7 @@ def test_applicant_cannot_hide_the_notice_by_using_the_hosts_name() -> None:
 async def test_linked_members_with_different_releases_both_see_a_notice(tmp_path: Path) -> None:
     table, keys, ports = make_table(2, params=encode_params(GameParams()))
     other = MemberNode(tmp_path, table, keys, ports, 1)
-    other.credentials = replace(other.credentials, version=(RULES_VERSION, 9, 1, 2))
+    other.credentials = replace(other.credentials, version=(NEWEST_RULES, 9, 1, 2))
     config = Config(nickname="player", listen=address_at(ports[0]))
     async with (
         running_node(DataDir(tmp_path / "own"), table, keys[0], config) as node,
@@ -110,7 +110,7 @@ async def test_computers_without_a_link_count_against_a_claimed_version(tmp_path
     seating = make_table(4, params=encode_params(GameParams()))
     members = [MemberNode(tmp_path, *seating, index) for index in range(3)]
     for member in members[1:]:
-        member.credentials = replace(member.credentials, version=(RULES_VERSION, 9, 1, 2))
+        member.credentials = replace(member.credentials, version=(NEWEST_RULES, 9, 1, 2))
     async with started(members, start=range(3)):
         view = await wait_for_view(members[0], lambda view: " and " in english(view.version_text))
         assert as_clause(view.version_text).endswith("do not have the same version as player 0")

@@ -4,6 +4,7 @@ from pathlib import Path
 
 import pytest
 
+from node.game.versions import NEWEST_RULES
 from node.network.invite import Invite
 from node.network.mdns import (
     TABLES_MAX,
@@ -13,7 +14,6 @@ from node.network.mdns import (
     parse_advertisement,
     register_service,
 )
-from node.replica.genesis import RULES_VERSION
 from tests.namespaces import run_script
 from transport.base import Address
 
@@ -55,7 +55,7 @@ def test_list_is_limited_by_tables_and_other_versions_take_only_the_room_that_is
 
 
 def test_nameless_advertisement_of_another_version_is_not_listed() -> None:
-    invite = f"bitcraps{RULES_VERSION + 1}:abc"
+    invite = f"bitcraps{NEWEST_RULES + 1}:abc"
     assert distinct_games(parse_advertisement(invite, "friday", "anna", "yes"))
     assert not distinct_games(parse_advertisement(invite, "", "", "yes"))
 

@@ -5,8 +5,8 @@ from pathlib import Path
 
 import pytest
 
+from node.game.versions import NEWEST_RULES
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
-from node.replica.genesis import RULES_VERSION
 from tests.namespaces import run_script
 from tests.node.group.lobbies import KEYS
 from tests.node.processes import new_data_dir, run
@@ -35,8 +35,8 @@ def test_relay_only_player_sends_packets_only_to_the_relay_and_announces_no_addr
 @pytest.mark.parametrize(
     ("version", "options", "refusal"),
     [
-        (RULES_VERSION + 1, (), "update BitCraps"),
-        (RULES_VERSION, ("--no-internet",), "would reveal your IP address"),
+        (NEWEST_RULES + 1, (), "update BitCraps"),
+        (NEWEST_RULES, ("--no-internet",), "would reveal your IP address"),
     ],
 )
 def test_relay_only_player_never_dials_the_address_in_an_invite(

@@ -16,9 +16,9 @@ from node.game.params import (
     GameParams,
     encode_params,
 )
+from node.game.versions import NEWEST_RULES
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.replica.genesis import (
-    RULES_VERSION,
     Descriptor,
     Join,
     MemberKeys,
@@ -162,7 +162,7 @@ def test_invalid_table_is_rejected_in_a_file_with_a_valid_checksum(tmp_path: Pat
         save_table(path, table)
         with pytest.raises(OperatorError, match=match):
             load_table(path)
-    save_table(path, signed_with(version=RULES_VERSION + 1))
+    save_table(path, signed_with(version=NEWEST_RULES + 1))
     with pytest.raises(OtherVersionError, match="update BitCraps"):
         load_table(path)
 
@@ -216,7 +216,7 @@ def test_invite_with_a_valid_checksum_and_an_invalid_field_is_rejected(
 )
 def test_invite_for_other_rules_says_who_must_update(step: int, advice: str) -> None:
     with pytest.raises(OperatorError, match=advice):
-        parse_invite(INVITE.replace(INVITE_PREFIX, f"bitcraps{RULES_VERSION + step}:"))
+        parse_invite(INVITE.replace(INVITE_PREFIX, f"bitcraps{NEWEST_RULES + step}:"))
 
 
 def test_link_for_phones_is_recognized_as_no_invite() -> None:

@@ -7,7 +7,7 @@ import pytest
 from msgspec.structs import replace
 
 from netsim.tiers.node.liveness import shared_totals
-from node.replica.genesis import RULES_VERSION
+from node.game.versions import NEWEST_RULES
 from node.replica.names import name_key
 from node.results.result_store import ResultStore, Source
 from node.results.standings_text import standings_text
@@ -27,7 +27,7 @@ def table(founders: str, after: Result | None = None, *, blocks: int = 10) -> Re
     summary = result_of(founders, nets, height=height, founders=tuple(founders)).summary
     game = after.summary.game if after else b""
     origins = (*after.origins, (after.summary.chain_id, after.summary.height)) if after else ()
-    summary = replace(summary, rules_version=RULES_VERSION, continues=game)
+    summary = replace(summary, rules_version=NEWEST_RULES, continues=game)
     return Result(summary, b"", Match.UNFINISHED, origins)
 
 

@@ -13,8 +13,8 @@ from trio.testing import MockClock, wait_all_tasks_blocked, wait_all_threads_com
 from consensus.crypto.signing import verify
 from consensus.encoding import decode_as, digest, encode
 from consensus.protocol.effects import NOTHING_RECOVERED
+from node.game.versions import NEWEST_RULES
 from node.network.frames import ServiceFrame
-from node.replica.genesis import RULES_VERSION
 from node.results.evidence import verify_result
 from node.results.result_exchange import (
     CHUNK_BYTES,
@@ -109,7 +109,7 @@ async def run_for(clock: MockClock, seconds: float, step: float = 0.5) -> None:
 
 def of_other_version(game: Game, number: int = 0) -> Result:
     chain_id = digest("table", encode(number))
-    summary = replace(game.earlier.summary, rules_version=RULES_VERSION + 1, chain_id=chain_id)
+    summary = replace(game.earlier.summary, rules_version=NEWEST_RULES + 1, chain_id=chain_id)
     return Result(summary, b"")
 
 
@@ -147,7 +147,7 @@ async def test_earlier_block_is_not_fetched_and_a_live_table_is_not_offered_to_i
 async def test_forged_and_foreign_results_are_not_stored(tmp_path: Path, game: Game) -> None:
     node, result = Node(tmp_path, game, None), game.earlier
     summary, chain_id = result.summary, game.table.chain_id
-    other_group = replace(summary, group=b"another group id", rules_version=RULES_VERSION + 1)
+    other_group = replace(summary, group=b"another group id", rules_version=NEWEST_RULES + 1)
     for forged in (
         encode(replace(result, summary=replace(summary, height=summary.height + 1))),
         encode(replace(result, evidence=b"")),
@@ -204,7 +204,7 @@ def test_offer_may_replace_an_unverified_result_but_not_an_own_one_of_other_rule
     tmp_path: Path, game: Game, source: Source, newer: int, *, is_wanted: bool
 ) -> None:
     node = Node(tmp_path, game, None)
-    summary = replace(game.earlier.summary, rules_version=RULES_VERSION + newer)
+    summary = replace(game.earlier.summary, rules_version=NEWEST_RULES + newer)
     assert node.store.add(Result(summary, b""), source, PEER)
     assert node.exchange.wants(PEER, ResultOffer(summary.chain_id, 0, bytes(32))) == is_wanted
 

@@ -7,7 +7,7 @@ from msgspec.structs import astuple
 
 from consensus.encoding import encode
 from node.cli.main import run_command
-from node.replica.genesis import RULES_VERSION
+from node.game.versions import NEWEST_RULES
 from node.storage.files import write_atomic
 from node.storage.table_file import TABLE_TAG, load_table
 from tests.node.processes import (
@@ -47,7 +47,7 @@ def test_rules_7_table_is_refused_and_kept_and_its_directory_can_host_again(tmp_
     write_atomic(data_dir.root / "guests.invite", "guest-invite", b"s" * 16, replace=False)
     kept = {file: file.read_bytes() for file in (path, data_dir.root / "guests.invite")}
     error = run_checked("run", "--data", data_dir.root, code=2)[1]
-    assert f"uses rules version 7, but this version of BitCraps uses {RULES_VERSION}: " in error
+    assert f"uses rules version 7, but this version of BitCraps uses {NEWEST_RULES}: " in error
     assert ": start a new game" in error
     assert "other version" in run_checked("tables", "--data", data_dir.root)[0]
     with start("host", "--data", data_dir.root, "--name", "new", "--seats", 1) as host:

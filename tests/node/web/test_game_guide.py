@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from node.replica.genesis import RULES_VERSION
+from node.game.versions import NEWEST_RULES
 from tests.docs.markdown import FENCED_BLOCK
 from tests.docs.reader import Reader, Terminal
 from tests.node.processes import ROOT
@@ -105,8 +105,8 @@ def test_game_of_the_guide_is_simulated_and_played(tmp_path: Path, visit: Visit)
             commands += body.splitlines()
         else:
             apply_listing(tmp_path, language, body)
-    old, new = (f"RULES_VERSION = {version}" for version in (RULES_VERSION, RULES_VERSION + 1))
-    replace_once(tmp_path / "node/replica/genesis.py", old, new)
+    old, new = (f"NEWEST_RULES = {version}" for version in (NEWEST_RULES, NEWEST_RULES + 1))
+    replace_once(tmp_path / "node/game/versions.py", old, new)
     make, netsim, rules, odds, simulate, demo, host = commands
     run_make(tmp_path, make)
 

@@ -14,9 +14,9 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from node.errors import OperatorError
+from node.game.versions import NEWEST_RULES
 from node.network.invite import format_invite, parse_invite
 from node.network.site_link import site_link
-from node.replica.genesis import RULES_VERSION
 from node.storage.internet import InternetSettings
 from node.web.site.export import write_site
 from node.web.static_files import build_id
@@ -91,7 +91,7 @@ def test_phone_is_told_who_has_to_update_and_needs_an_approval_with_an_old_link(
         link = anna.open_lobby(internet=True, rules=UNTIMED_RULES)["lobby"]["link"]
         for step, text in (1, "The host needs to update"), (-1, "out of date"), (0, "Take a seat"):
             other = index.with_name(f"{step}.html")
-            other.write_text(page.replace(build_id(), f"{RULES_VERSION + step}-other"))
+            other.write_text(page.replace(build_id(), f"{NEWEST_RULES + step}-other"))
             phone.goto(link.replace("/#", f"/{other.name}#"))
             phone.get_by_text(text).first.wait_for()
 

@@ -5,9 +5,9 @@ from msgspec.structs import replace
 
 from node.app.nearby import NearbyTables
 from node.errors import OperatorError
+from node.game.versions import NEWEST_RULES
 from node.network.invite import format_invite, guest_link, parse_invite
 from node.network.mdns import DiscoveredTable, parse_advertisement
-from node.replica.genesis import RULES_VERSION
 from tests.english import english
 from tests.node.tables import INVITE
 
@@ -60,7 +60,7 @@ def test_table_with_other_rules_is_listed_without_advice_to_update(
     step: int, member: str, who: str
 ) -> None:
     nearby = NearbyTables(lambda: None)
-    invite = f"bitcraps{RULES_VERSION + step}:in any format"
+    invite = f"bitcraps{NEWEST_RULES + step}:in any format"
     nearby.update(parse_advertisement(invite, "Friday", member, "yes"))
     (entry,) = nearby.listing()
     assert (entry.table, english(entry.version_text)) == (
