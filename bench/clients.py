@@ -1,8 +1,4 @@
-"""Load generator for benchmarks, with closed-loop and open-loop clients.
-
-`bench.commit --against` copies this file into older checkouts. Those import `Clients` and `Done`,
-so these two names must not change.
-"""
+"""Load generator for benchmarks, with closed-loop and open-loop clients."""
 
 import itertools
 import time

@@ -15,7 +15,6 @@ other load, many short runs give a better comparison than a few long ones.
 import argparse
 import json
 import math
-import shutil
 import subprocess
 import sys
 import tempfile
@@ -33,7 +32,6 @@ from bench.measures import medians, probe_fsync_ms, probe_verify_per_s, rounded
 from bench.processes import ROOT, Processes, free_ports, run_workers
 from bench.targets import Target, exit_if_missed
 
-LOAD_GENERATOR = ("bench/clients.py", "bench/commit_load.py", "bench/commit_workloads.py")
 OPEN_LOOP_FRACTIONS = {"half": 0.5, "nine_tenths": 0.9}
 """Open-loop rates to measure, as fractions of the closed-loop throughput."""
 SUMMARY_FIELDS = ("ops_per_s", "p50_ms", "p99_ms")
@@ -52,16 +50,14 @@ node combines some of these. One more of a kind at each idle node exceeds its li
 
 
 def check_out(commit: str, directory: Path) -> Path:
-    """Extract `commit` into the new `directory` and copy the current load generator into it."""
+    """Extract `commit` into the new `directory`. It brings its own load generator."""
     archive = subprocess.run(["git", "archive", commit], cwd=ROOT, capture_output=True, check=False)
     if archive.returncode:
         raise SystemExit(f"cannot measure against {commit}: {archive.stderr.decode().strip()}")
     directory.mkdir()
     subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
-    if not (directory / "bench/commit_node.py").exists():
-        raise SystemExit(f"cannot measure against {commit}: it has no bench/commit_node.py")
-    for name in LOAD_GENERATOR:
-        shutil.copy(ROOT / name, directory / name)
+    if not (directory / "bench/commit_load.py").exists():
+        raise SystemExit(f"cannot measure against {commit}: it has no bench/commit_load.py")
     return directory
 
 

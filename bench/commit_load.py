@@ -1,8 +1,4 @@
-"""Worker process of `bench.commit`: runs one node under the current load generator.
-
-For `--against`, the files in `bench.commit.LOAD_GENERATOR` are copied into the older checkout, so
-that both versions get the same load. They may therefore use only names that version 0.2.0 has too.
-"""
+"""Worker process of `bench.commit`: runs one node under the load generator."""
 
 import time
 from typing import Any
@@ -25,7 +21,7 @@ class LoadedNode:
         self.runtime, self.journal, self.listen = node.runtime, node.journal, node.listen
         # This node's fraction of all clients, and so of an open-loop rate.
         self._load_fraction = config["share"]
-        games = load_games(PARAMS.rules, GAMES)
+        games = load_games(PARAMS, GAMES)
         assert not isinstance(games, str), games
         sources = WORKLOADS[config["workload"]](config["clients"], games[CRAPS], config["me"])
         self._clients = Clients(node.submit, sources)

@@ -1,8 +1,4 @@
-"""Node under test for `bench.commit`, with real links, game rules and durable storage.
-
-`bench.commit_load` also runs against older versions of this module. Renaming anything that it uses,
-or a phase or configuration key, breaks `bench.commit --against`.
-"""
+"""Node under test for `bench.commit`, with real links, game rules and durable storage."""
 
 from collections.abc import Sequence
 from dataclasses import dataclass
