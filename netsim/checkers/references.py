@@ -36,7 +36,7 @@ def reference_for(house_rules: object) -> GameReference:
 
 def reference_in_hand(params: GameParams, hand: int) -> GameReference:
     """Return a table's reference model, which in a match has the limits of `hand` (from 1)."""
-    rules = valid_rules(params.rules).options
+    rules = valid_rules(params).options
     if not (params.hands and isinstance(rules, CrapsParams)):
         return reference_for(rules)
     factor, raised = STAKE_FACTORS[min(hand, params.hands) - 1], {}

@@ -153,7 +153,7 @@ class _BetTimeline:
         self, done: ExecutedOperation, block: Committed, replica: Replica
     ) -> None:
         """Add the lines from the submission of an operation to its result."""
-        membership, rules = replica.final.membership, valid_rules(replica.setup.params.rules)
+        membership, rules = replica.final.membership, valid_rules(replica.setup.params)
         name = membership.members[done.player].nickname
         text = operation_text(done.operation, rules, membership.names())
         self.final_ms = now_ms = self._ms
@@ -226,7 +226,7 @@ class _BetTimeline:
         self._pending_rolls, self._pending_lines = [], []
 
     def _payout_text(self, tracker: BetTracker, replica: Replica) -> str:
-        row, rules = tracker.rows[-1], valid_rules(replica.setup.params.rules)
+        row, rules = tracker.rows[-1], valid_rules(replica.setup.params)
         if row.lost:
             outcome = f"the bet lost {row.lost:,}"
         elif row.profit:

@@ -178,7 +178,7 @@ class Describer:
 
 
 def _rules_and_names(replica: Replica) -> tuple[GameRules, dict[int, str]]:
-    return valid_rules(replica.setup.params.rules), replica.final.membership.names()
+    return valid_rules(replica.setup.params), replica.final.membership.names()
 
 
 def short_hash(block_digest: bytes) -> str:

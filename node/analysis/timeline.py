@@ -131,7 +131,7 @@ class TimelineBuilder:
         if len(members) != len(self.names) or self.slot is None:
             self.names, self.slot = tuple(member.nickname for member in members), replica.player
             self.name = "?" if self.slot is None else self.names[self.slot]
-        rules = valid_rules(replica.setup.params.rules)
+        rules = valid_rules(replica.setup.params)
         match InputKind(entry.kind):
             case InputKind.RECEIVE:
                 for peer, frame in entry.arguments:

@@ -78,7 +78,7 @@ class LobbyConsole:
         people = f"{len(agreement.computers)} of {lobby.seats} seats taken: {names}."
         if len(agreement.computers) < lobby.seats == MEMBERS_MAX:
             people = f"In the lobby: {names}."
-        rules = f"Rules of {lobby.table}: {describe_params(params, valid_rules(params.rules))}."
+        rules = f"Rules of {lobby.table}: {describe_params(params, valid_rules(params))}."
         is_asked = not self._node.options.confirms
         notes = map(str, agreement.notes) if is_asked else ()
         return [

@@ -200,7 +200,7 @@ def host(
             title, table_args, seats, last, results, is_new=new_game, keeps_stacks=keep_stacks
         )
         params = decode_params(plan.params) if isinstance(plan, NewTable) else params_of(plan)
-        check_strategy(valid_rules(params.rules), options.bot.strategy if options.bot else None)
+        check_strategy(valid_rules(params), options.bot.strategy if options.bot else None)
     options = replace(options, qr=qr)
     if not options.is_interactive:
         options = replace(options, how_to_start=f"Run {command_text(data_dir, 'play -c start')}")

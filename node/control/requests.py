@@ -13,6 +13,7 @@ from msgspec import Meta
 from node.control.api import ALL_FIELDS, Caller, Request, Routes
 from node.errors import OperatorError
 from node.game.operations import Roll
+from node.game.params import encode_params
 from node.game.receipts import Receipt
 from node.group.next_table.commands import Cancel, Reconsider
 from node.lifecycle.node import Hosting, Joining
@@ -77,10 +78,10 @@ class GetLobby(Request, frozen=True):
 
 @ROUTES.add()
 class GetEncodedRules(Request, frozen=True):
-    """Get the encoded rules of the table's game, as in `GameParams.rules`."""
+    """Get the table's encoded `GameParams`, which select the rules of its game."""
 
     async def handle(self, caller: Caller) -> bytes:
-        return (await caller.node.at_table()).runtime.replica.final.game.params.rules
+        return encode_params((await caller.node.at_table()).runtime.replica.final.game.params)
 
 
 @ROUTES.add()

@@ -12,6 +12,7 @@ import msgspec
 
 from consensus.encoding import Record, decode_as, encode
 from node.game.options import NO_YES, Bit, RuleHelp
+from node.game.versions import KNOWN_RULES
 from node.texts import Text, Wording
 
 CHIPS_MAX = 2**53 - 1
@@ -78,7 +79,8 @@ class GameParams(Record, frozen=True):
     Players see and set a field as a table rule only if it has a `RuleHelp`.
     """
 
-    version: Annotated[int, msgspec.Meta(ge=1, le=1)] = 1
+    version: Annotated[int, msgspec.Meta(ge=1, le=len(KNOWN_RULES))] = len(KNOWN_RULES)
+    """The encoding of `rules_version`, in which 1 stands for the first of `KNOWN_RULES`."""
     buy_in: Chips = 10_000
     """The chips that a new player starts with, and to which a rebuy tops a player up."""
     bank: Chips = 1_000_000
@@ -180,6 +182,15 @@ class GameParams(Record, frozen=True):
         RuleHelp(Text("rule_hall"), "0 or 1", Text("rule_hall_help"), NO_YES),
     ] = 0
     """Whether the table starts as a hall. Its validators can also make it one (PROTOCOL 13.5)."""
+
+    @property
+    def rules_version(self) -> int:
+        """The version of the rules that the table keeps. All replicated code gets it from here."""
+        return KNOWN_RULES[self.version - 1]
+
+    def with_rules_version(self, version: int) -> GameParams:
+        """Return the same parameters and house rules under another of `KNOWN_RULES`."""
+        return msgspec.structs.replace(self, version=KNOWN_RULES.index(version) + 1)
 
 
 def dice_text(params: GameParams) -> Wording:

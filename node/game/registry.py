@@ -56,6 +56,8 @@ class Game(msgspec.Struct, frozen=True):
             choice with the standard rules, whose id is `name`.
         formats: The text formats of the options that are not simple numbers, by option name.
         other_limits: The options that only limit stakes, but are not of type `StakeLimits`.
+        load_version: Like `load`, for a table's rules version. A game needs it only if its rules
+            differ between versions.
     """
 
     number: int
@@ -66,6 +68,7 @@ class Game(msgspec.Struct, frozen=True):
     presets: Mapping[str, Mapping[str, str]] = {}
     formats: Mapping[str, OptionFormat] = {}
     other_limits: tuple[str, ...] = ()
+    load_version: Callable[[bytes, int], GameRules | str] | None = None
 
 
 def index_games(*games: Game) -> Mapping[int, Game]:
@@ -102,6 +105,7 @@ GAMES = index_games(
         },
         formats=CRAPS_FORMATS,
         other_limits=("odds", "odds_round_up", "prize_max", "closed"),
+        load_version=load_craps,
     ),
     Game(SICBO, SICBO_NAME, SicboParams, load_sicbo, title=Text("terms_sicbo")),
 )
@@ -209,12 +213,19 @@ def decode_choice(rules: bytes, games: Mapping[int, Game] = GAMES) -> GameChoice
     return choice
 
 
-def load_games(rules: bytes, games: Mapping[int, Game] = GAMES) -> Mapping[int, GameRules] | str:
-    """Load `GameParams.rules` as a {game number: rules} mapping, or return an error message."""
-    choice = decode_choice(rules, games)
+def load_games(
+    params: GameParams | bytes, games: Mapping[int, Game] = GAMES
+) -> Mapping[int, GameRules] | str:
+    """Load a table's game as a {game number: rules} mapping, or return an error message."""
+    params = GameParams(rules=params) if isinstance(params, bytes) else params
+    choice = decode_choice(params.rules, games)
     if isinstance(choice, str):
         return choice
-    game_rules = games[choice.game].load(choice.options)
+    game = games[choice.game]
+    if game.load_version is None:
+        game_rules = game.load(choice.options)
+    else:
+        game_rules = game.load_version(choice.options, params.rules_version)
     if isinstance(game_rules, str):
         return game_rules
     if choice.options and game_rules.options == type(game_rules.options)():
@@ -222,16 +233,16 @@ def load_games(rules: bytes, games: Mapping[int, Game] = GAMES) -> Mapping[int, 
     return {choice.game: game_rules}
 
 
-def valid_rules(choice: bytes) -> GameRules:
-    """Load the game rules from `choice`, a `GameParams.rules` value that is known to be valid."""
-    rules = rules_of_table(choice)
+def valid_rules(params: GameParams) -> GameRules:
+    """Load the game rules of a table whose parameters are known to be valid."""
+    rules = rules_of_table(params)
     assert not isinstance(rules, str), rules
     return rules
 
 
-def rules_of_table(rules: bytes) -> GameRules | str:
-    """Load the rules of the table's game from `GameParams.rules`, or return an error message."""
-    loaded = load_games(rules)
+def rules_of_table(params: GameParams | bytes) -> GameRules | str:
+    """Load the rules of a table's game under its rules version, or return an error message."""
+    loaded = load_games(params)
     return loaded if isinstance(loaded, str) else next(iter(loaded.values()))
 
 
@@ -258,7 +269,7 @@ def validate_params(params: GameParams, players: int) -> str | None:
 
 
 def _validate_match(params: GameParams) -> str | None:
-    hands, rules = params.hands, rules_of_table(params.rules)
+    hands, rules = params.hands, rules_of_table(params)
     problem = f"hands is {hands}, but a match"
     if params.minutes:
         return f"{problem} cannot also last {params.minutes} minutes: set one of them to 0"
@@ -282,7 +293,7 @@ def validate_offered_params(data: bytes, on_progress: OnProgress = lambda _: Non
         params = decode_params(data)
     except DecodeError as error:
         return f"they cannot be decoded: {error}"
-    rules = rules_of_table(params.rules)
+    rules = rules_of_table(params)
     return rules if isinstance(rules, str) else validate_edges(params, rules, on_progress)
 
 

@@ -435,6 +435,6 @@ class SharedState(msgspec.Struct, eq=False):
 
 
 def _valid_games(params: GameParams, games: Mapping[int, Game]) -> Mapping[int, GameRules]:
-    rules = load_games(params.rules, games)
+    rules = load_games(params, games)
     assert not isinstance(rules, str), rules
     return rules

@@ -82,6 +82,7 @@ class Descriptor(Record, frozen=True):
     """The genesis record of a table: its name, members and table parameters.
 
     Attributes:
+        version: The version of the table's rules, which `params` repeats.
         nonces: The random number that each member drew for this table.
         members: The founders, sorted by consensus key.
         validators: The validators of the first epoch, as indices into `members`.
@@ -151,12 +152,12 @@ def build_descriptor(
     validators = members[: len(members) if validator_count is None else validator_count]
     ordered = tuple(sorted(members, key=lambda member: member.consensus_key))
     validator_slots = tuple(slot for slot, member in enumerate(ordered) if member in validators)
-    buy_in = _read_params(params).buy_in
-    opening = tuple((stacks or {}).get(member.identity, buy_in) for member in ordered)
+    decoded = _read_params(params)
+    opening = tuple((stacks or {}).get(member.identity, decoded.buy_in) for member in ordered)
     drawn = tuple((nonces or {}).get(member.identity, nonce) for member in ordered)
     return Descriptor(
-        NEWEST_RULES, name, drawn, ordered, validator_slots, opening, params, group or nonce,
-        int(keeps_stacks), continues, tuple(people[:PEOPLE_MAX]),
+        decoded.rules_version, name, drawn, ordered, validator_slots, opening, params,
+        group or nonce, int(keeps_stacks), continues, tuple(people[:PEOPLE_MAX]),
     )  # fmt: skip
 
 
@@ -224,6 +225,8 @@ def validate_descriptor(descriptor: Descriptor) -> str | None:
     if len(descriptor.continues) not in {0, DIGEST_BYTES}:
         return f"the id of the continued game has {len(descriptor.continues)} bytes"
     params = _read_params(descriptor.params)
+    if descriptor.version in KNOWN_RULES and descriptor.version != params.rules_version:
+        return f"its parameters are not those of rules version {descriptor.version}"
     if not bool(descriptor.continues) == bool(descriptor.origins) == bool(descriptor.start):
         return "a table has an origin and a start exactly if it continues a game"
     keys = [member.consensus_key for member in members]

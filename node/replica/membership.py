@@ -31,6 +31,7 @@ from consensus.protocol.validators import Validators, faults_tolerated, quorum
 from node.game.options import Bit
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, Chips, GameParams, JoinRule
 from node.game.receipts import DONE, Receipt, ReceiptCode
+from node.game.versions import NEWEST_RULES
 from node.replica.genesis import Descriptor, Join, MemberKeys
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.key_binding import BoundKeys, are_keys_proven
@@ -430,6 +431,8 @@ class Membership(msgspec.Struct, eq=False):
     _must_renew: bool = False
     is_hall: bool = False
     """True if the table parameter `hall` or the motion `OpenHall` has made the table a hall."""
+    rules_version: int = NEWEST_RULES
+    """The table's `GameParams.rules_version`. It is in no leaf, because the chain id covers it."""
     _root: Digest | None = None
     _hashed: tuple[tuple[Member, ...], MerkleTree] = ((), MerkleTree())
     """The member records and the members tree when the root was last computed."""
@@ -501,7 +504,7 @@ class Membership(msgspec.Struct, eq=False):
             members.append(member)
         return msgspec.structs.replace(
             self.genesis(members, voters), is_locked=self.is_locked, is_hall=self.is_hall,
-            _must_end=self._must_end,
+            _must_end=self._must_end, rules_version=self.rules_version,
         )  # fmt: skip
 
     def leaves(self) -> tuple[bytes, ...]:

@@ -160,8 +160,8 @@ class ChainContext(msgspec.Struct, frozen=True):
 
 def genesis_state(context: ChainContext, membership: Membership) -> ChainState:
     """Return the state before the first block. No header commits to it."""
+    membership = replace(membership, rules_version=context.params.rules_version)
     if context.params.hall:
-        membership = membership.fork()
         membership.open_hall()
     position = BlockPosition(0, 0, 0, BlockFlag.PLAIN, context.chain_id)
     stacks = [member.opening_stack for member in membership.members]
@@ -213,6 +213,7 @@ def decode_snapshot(data: bytes, context: ChainContext, *, is_trusted: bool = Fa
     """
     record = decode_as(data, Snapshot, is_trusted=is_trusted)
     membership = Membership.from_leaves(record.membership)
+    membership.rules_version = context.params.rules_version
     game, closed = GameState.from_leaves(context.params, record.game), dict(record.closed)
     beacon = BeaconState.from_leaves(context.beacon_context(membership), record.beacon)
     if len(game.accounts) != len(membership.members):

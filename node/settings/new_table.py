@@ -191,7 +191,7 @@ def request_for(params: GameParams) -> TableRequest:
 
     The pace is the one closest to the table's time to bet.
     """
-    rules = valid_rules(params.rules)
+    rules = valid_rules(params)
     formats = game_named(rules.name).formats
     main = next(iter(stake_limits(rules.options).values()))
     values = msgspec.structs.asdict(params) | msgspec.structs.asdict(rules.options)

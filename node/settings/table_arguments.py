@@ -46,7 +46,7 @@ class TableArguments(msgspec.Struct, frozen=True, kw_only=True):
         """
         if "preset" in self.given:
             return self
-        old_rules = rules_of_table(previous.rules)
+        old_rules = rules_of_table(previous)
         if isinstance(old_rules, str):
             raise OperatorError(f"house rules of the previous game: {old_rules}")
         game = self.game if "game" in self.given else old_rules.name

@@ -35,8 +35,8 @@ _TABLE_RULES = {name: getattr(GameParams(), name) for name in rule_help(GamePara
 
 The other fields have options of their own, or are not for players to choose.
 """
-_SHOWN_ELSEWHERE = {"buy_in", "bank", "rules", "barred"}
-"""The fields of `GameParams` that are no table rules, but have texts of their own."""
+_SHOWN_ELSEWHERE = {"version", "buy_in", "bank", "rules", "barred"}
+"""The fields of `GameParams` that are no table rules, and that any program may set."""
 
 
 def describe_params(params: GameParams, rules: GameRules) -> str:
@@ -127,7 +127,7 @@ def changed_settings(old: GameParams, new: GameParams) -> list[Wording]:
     Both must be valid. A change of the bank's size is listed too. If `new` selects a different
     game, its house rules are compared with that game's defaults, and not with `old`.
     """
-    old_rules, rules = valid_rules(old.rules), valid_rules(new.rules)
+    old_rules, rules = valid_rules(old), valid_rules(new)
     game, *settings = _labeled_settings(new, rules)
     is_same_game = old_rules.name == rules.name
     before = _labeled_settings(
@@ -225,7 +225,7 @@ def house_rules(game: str, assignments: Sequence[str], buy_in: int) -> GameRules
     )
     if isinstance(options, str):
         raise OperatorError(options)
-    rules = rules_of_table(encode_choice(number, options))
+    rules = rules_of_table(GameParams(rules=encode_choice(number, options)))
     if isinstance(rules, str):
         raise OperatorError(f"house rules: {rules}")
     return rules
@@ -292,7 +292,7 @@ def change_params(params: GameParams, assignments: Sequence[str]) -> GameParams:
     """
     if not assignments:
         return params
-    rules = valid_rules(params.rules)
+    rules = valid_rules(params)
     given = {name: value for name, _, value in (text.partition("=") for text in assignments)}
     game = given.get("game", rules.name)
     if game not in NUMBERS:

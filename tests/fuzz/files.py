@@ -121,7 +121,7 @@ def _forged_roll(part: RollPart) -> RollPart:
         block_hash(closed.block.header),
         decode_as(part.item.content[1:], Settle),
     )
-    rules = rules_of_table(game.params.rules)
+    rules = rules_of_table(game.params)
     if not isinstance(settled, str) and not isinstance(rules, str):  # The dice follow the block.
         roll_id = result.serial.to_bytes(8) + result.number.to_bytes(8)
         outcome, dice = rules.outcome(digest("dice", settled.seed + roll_id))

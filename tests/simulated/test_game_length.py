@@ -73,7 +73,7 @@ def test_last_roll_is_a_seven_out() -> None:
 
 
 def test_bots_play_a_whole_match_that_can_be_audited_and_proved(tmp_path: Path) -> None:
-    table, rules = SignedTable(2, params=MATCH), valid_rules(MATCH.rules)
+    table, rules = SignedTable(2, params=MATCH), valid_rules(MATCH)
     strategy, last_bets = STRATEGIES[CRAPS]["pass"](rules, 0), [-1, -1]
     while ended_after(table, 1_000) != {True}:
         assert table.network.now_ms < 10 * MINUTE_MS

@@ -21,7 +21,8 @@ import pytest
 
 import node.game
 from consensus.encoding import Record
-from node.game.craps.params import CrapsParams
+from node.game.craps.params import CrapsParams, VersionedParams
+from node.game.params import GameParams
 from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_in_hand, valid_rules
 from node.game.rules import CatalogEntry, GameRules
 from node.game.versions import NEWEST_RULES
@@ -67,7 +68,7 @@ def declarations() -> Iterator[tuple[str, object]]:
         source = inspect.getsource(module)
         for name in re.findall(r"^class (\w+)\(", source, re.MULTILINE):
             kind = getattr(module, name)
-            if issubclass(kind, Record):
+            if issubclass(kind, Record) and kind is not VersionedParams:
                 yield f"{path}.{name}", msgspec.inspect.type_info(kind)
             elif issubclass(kind, IntEnum):
                 yield f"{path}.{name}", list(kind)
@@ -98,7 +99,7 @@ def fingerprints() -> dict[str, str]:
     parts = dict(declarations())
     choices = {name: encode_choice(number) for name, number in NUMBERS.items()}
     choices["crapless"] = encode_choice(CRAPS, CrapsParams(crapless=1))
-    games = {game: valid_rules(choice) for game, choice in choices.items()}
+    games = {game: valid_rules(GameParams(rules=choice)) for game, choice in choices.items()}
     games["a match"] = rules_in_hand(games["craps"], 1)
     for game, rules in games.items():
         parts[f"bets of {game}"] = [list(behavior(rules, entry)) for entry in rules.bet_catalog()]

@@ -71,7 +71,7 @@ def secret_of(link: str) -> str:
 def new_table(scenario: s.Scenario, nickname: str, group: str) -> Press:
     """Return the New table form with the scenario's rules, for the group with this id or ""."""
     params = scenario.params
-    rules, form = valid_rules(params.rules), request_for(params)
+    rules, form = valid_rules(params), request_for(params)
     changed = (text.partition("=") for text in inherited_rules(params, rules, rules.name, ()))
     form = replace(
         form, nickname=nickname, group=group, internet=bool(scenario.relays.count),

@@ -285,7 +285,7 @@ class PhoneGuest:
                 operation = cast(
                     "NamedOperation", cast("SubmitOperations", press.request).operations
                 )
-                return [to_protocol(operation, valid_rules(runtime.replica.setup.params.rules), 0)]
+                return [to_protocol(operation, valid_rules(runtime.replica.setup.params), 0)]
         return []
 
     async def _browse(self, phone: Phone) -> None:

@@ -120,7 +120,7 @@ def simulated_commands() -> Iterator[None]:
 
 
 def _table_options(params: GameParams) -> list[str]:
-    rules = valid_rules(params.rules)
+    rules = valid_rules(params)
     changed = (f"--rule={text}" for text in inherited_rules(params, rules, rules.name, ()))
     return [f"--game={rules.name}", f"--buy-in={params.buy_in}", f"--bank={params.bank}", *changed]
 

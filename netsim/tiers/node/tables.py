@@ -413,7 +413,7 @@ class ObservedTables:
         """Check a new table's rules and its game (PROTOCOL 15.1)."""
         params, wanted, descriptor = params_of(table), self.hosts.params, table.descriptor
         derived = {name: getattr(wanted, name) for name in _DERIVED_PARAMS}
-        rules, wanted_rules = valid_rules(params.rules), valid_rules(wanted.rules)
+        rules, wanted_rules = valid_rules(params), valid_rules(wanted)
         if replace(params, **derived) != wanted or rules.options != wanted_rules.options:
             raise InvariantViolationError("consent: the table does not have the players' rules")
         if (descriptor.continues or table.chain_id) != self.by_chain[table.chain_id].game:

@@ -14,7 +14,7 @@ from node.game.craps.board import (
     board_caps,
     project_board,
 )
-from node.game.craps.params import CrapsParams
+from node.game.craps.params import VersionedParams
 from node.game.craps.vig import VIG_KINDS, exact_vig_unit, minimum_stake_for_vig
 from node.game.rules import Bet, BetKey, Board, CatalogEntry, GameRules
 
@@ -28,7 +28,7 @@ _SYMMETRIC_KINDS = (CrapsBet.FIRE, CrapsBet.REPLAY, CrapsBet.ALL)
 """Bets for which two equally likely totals, such as 4 and 10, are interchangeable."""
 
 
-def catalog_entries(rules: GameRules, params: CrapsParams) -> Iterator[CatalogEntry]:
+def catalog_entries(rules: GameRules, params: VersionedParams) -> Iterator[CatalogEntry]:
     """Yield an odds table entry for each bet that the table offers, and for combination bets.
 
     If a player can turn a bet on or off, its entry describes the bet when it is on.
@@ -46,7 +46,7 @@ def catalog_entries(rules: GameRules, params: CrapsParams) -> Iterator[CatalogEn
             yield CatalogEntry(name, "per part", bet_names.split_text(parts), OPENING, bets)
 
 
-def _minimum_bet(rules: GameRules, params: CrapsParams, board: Board, key: BetKey) -> Bet:
+def _minimum_bet(rules: GameRules, params: VersionedParams, board: Board, key: BetKey) -> Bet:
     stake = rules.exposure(board, key, 0).unit
     if key.kind in VIG_KINDS:
         unit = exact_vig_unit(key, stake)
@@ -55,7 +55,7 @@ def _minimum_bet(rules: GameRules, params: CrapsParams, board: Board, key: BetKe
     return Bet(stake, 0, working, rules.vig(key, stake))
 
 
-def _starting_boards(params: CrapsParams, key: BetKey) -> Iterator[tuple[Board, str]]:
+def _starting_boards(params: VersionedParams, key: BetKey) -> Iterator[tuple[Board, str]]:
     """Yield (game state, name) for each entry that the bet `key` has in the catalog of bets.
 
     The game state is the one in which the bet is made. Most bets have one entry, made before the

@@ -14,7 +14,7 @@ from node.game.craps.bets import (
     bet_key,
     has_traveled,
 )
-from node.game.craps.params import CrapsParams
+from node.game.craps.params import VersionedParams
 from node.game.craps.payouts import HOP_EASY, HOP_HARD, REPLAY_TIMES
 from node.game.craps.resolution import prizes
 from node.game.parsing import grouped_pays_text
@@ -148,7 +148,7 @@ _DESCRIPTIONS: Mapping[CrapsBet, str] = {
 }
 
 
-def bet_help(params: CrapsParams) -> tuple[tuple[str, str], ...]:
+def bet_help(params: VersionedParams) -> tuple[tuple[str, str], ...]:
     """Return the help table: syntax and description of each bet that the table offers."""
     rows = []
     for kind in CrapsBet:
@@ -178,7 +178,7 @@ def bet_help(params: CrapsParams) -> tuple[tuple[str, str], ...]:
 
 
 def _help_rows(
-    params: CrapsParams, kind: CrapsBet, keys: Sequence[BetKey]
+    params: VersionedParams, kind: CrapsBet, keys: Sequence[BetKey]
 ) -> list[tuple[str, str]]:
     """Return the help rows for one kind of bet: one per horn number, or else a single row."""
     description = _DESCRIPTIONS[kind]
@@ -206,7 +206,7 @@ def split_text(parts: Sequence[BetKey]) -> str:
     return "split equally among " + ", ".join(bet_name(key) for key in parts)
 
 
-def puck_labels(params: CrapsParams, point: int) -> tuple[str, str]:
+def puck_labels(params: VersionedParams, point: int) -> tuple[str, str]:
     """Return two display strings that show the current point, which is 0 if none is set.
 
     The first is `puck OFF`, or text such as `puck ON 6`. The second lists all possible points, with
@@ -221,7 +221,7 @@ def rule_text(key: BetKey) -> str:
     return _DESCRIPTIONS[CrapsBet(key.kind)]
 
 
-def pays_text(params: CrapsParams, key: BetKey, point: int = 0) -> str:
+def pays_text(params: VersionedParams, key: BetKey, point: int = 0) -> str:
     """Format a bet's payouts, such as `7:6` or `24:1 for 4, 249:1 for 5, 999:1 for 6`."""
     rows = prizes(params, key, point)
     return ", ".join(f"{odds.text} {condition}".rstrip() for condition, odds in rows)

@@ -29,7 +29,7 @@ from node.game.craps.bets import (
     bet_key,
 )
 from node.game.craps.board import POINT
-from node.game.craps.params import CrapsParams
+from node.game.craps.params import VersionedParams
 from node.game.craps.payouts import PLACE
 from node.game.dice import SIDES
 from node.game.parsing import EXAMPLE_STAKES, example_command, first_accepted_stake
@@ -51,7 +51,7 @@ class ParserRules(GameRules, Protocol):
     """The `GameRules` interface plus the craps-specific members that the parser uses."""
 
     @property
-    def params(self) -> CrapsParams:
+    def params(self) -> VersionedParams:
         """The table's house options."""
         ...
 
@@ -102,7 +102,9 @@ def parse_bet(rules: ParserRules, tokens: Sequence[str], board: Board, bets: Bet
     return _assign_stakes(rules, phrase, keys, board, bets)
 
 
-def _phrase_keys(params: CrapsParams, phrase: Phrase, board: Board, bets: Bets) -> Sequence[BetKey]:
+def _phrase_keys(
+    params: VersionedParams, phrase: Phrase, board: Board, bets: Bets
+) -> Sequence[BetKey]:
     """Return the bet keys for a phrase's keyword and numbers. The keys may be invalid."""
     word, numbers = phrase.word, phrase.numbers
     if not word:
@@ -122,7 +124,7 @@ def _hop(dice: Sequence[int]) -> list[BetKey]:
     return [bet_key(CrapsBet.HOP, min(dice) * 10 + max(dice))]
 
 
-def _bare_number_key(params: CrapsParams, number: int) -> BetKey:
+def _bare_number_key(params: VersionedParams, number: int) -> BetKey:
     """Return the bet meant by a bare number, as in `12 on the 6` or `5 on 11`."""
     if number == 7:
         return bet_key(CrapsBet.ANY_SEVEN)

@@ -104,12 +104,14 @@ class KindInfo(NamedTuple):
         name: Its full name.
         limit_class: None for odds, which are limited by their flat bet.
         numbers: The numbers that its keys can have.
+        since: The first rules version that has this bet, or 0 if every version has it.
     """
 
     keyword: str
     name: str
     limit_class: LimitClass | None
     numbers: tuple[int, ...] = (0,)
+    since: int = 0
 
 
 KINDS: Mapping[CrapsBet, KindInfo] = {

@@ -89,4 +89,4 @@ def rules_in_hand(rules: GameRules, hand: int) -> GameRules:
     closed = tuple(kind.value for kind in CrapsBet if kind not in _OFFERED)
     points = rules.params.points
     offered = CrapsParams(closed=closed, buy_numbers=points, lay_numbers=points, vig_minimum=0)
-    return MatchRules(replace(offered, **kept | raised))
+    return MatchRules(replace(offered, **kept | raised), rules.params.rules_version)

@@ -3,14 +3,23 @@
 Fields are in wire order. Amounts are in chips, and flags are 0 or 1.
 """
 
-from typing import Annotated
+from typing import Annotated, override
 
 import msgspec
 
 from consensus.encoding import Record
-from node.game.craps.bets import CRAPLESS_POINTS, FLAT_OF, KIND_NAMES, POINTS, CrapsBet, LimitClass
+from node.game.craps.bets import (
+    CRAPLESS_POINTS,
+    FLAT_OF,
+    KIND_NAMES,
+    KINDS,
+    POINTS,
+    CrapsBet,
+    LimitClass,
+)
 from node.game.options import NO_YES, AllowUnsound, Bit, Chips, Pay, RuleHelp, StakeLimits
 from node.game.rules import BetKey
+from node.game.versions import NEWEST_RULES
 from node.texts import Text
 
 MULTIPLE_SCALE = 10
@@ -243,3 +252,17 @@ class CrapsParams(Record, frozen=True):
             if error := self.limits(limit_class).validate(limit_class.name.lower()):
                 return error
         return None
+
+
+class VersionedParams(CrapsParams, frozen=True):
+    """A table's house options together with its rules version. This record is never encoded."""
+
+    rules_version: int = NEWEST_RULES
+
+    def has_bet(self, key: BetKey) -> bool:
+        """Return True if the table's rules version has this kind of bet, under any options."""
+        return KINDS[CrapsBet(key.kind)].since <= self.rules_version
+
+    @override
+    def allows(self, key: BetKey) -> bool:
+        return self.has_bet(key) and super().allows(key)

@@ -29,7 +29,7 @@ from node.game.craps.board import (
     times_made,
     times_rolled,
 )
-from node.game.craps.params import CrapsParams
+from node.game.craps.params import VersionedParams
 from node.game.rules import BetKey, Board, Odds
 
 _NUMBERS_TO_ROLL = {
@@ -122,14 +122,14 @@ def _win(odds: Odds) -> BetVerdict:
     return BetVerdict(BetEffect.WIN, odds)
 
 
-def is_callable(params: CrapsParams, kind: int) -> bool:
+def is_callable(params: VersionedParams, kind: int) -> bool:
     """Return True if a player may turn this kind of bet on or off (R17, R19, R21, R22, R25)."""
     if kind == CrapsBet.BIG:
         return bool(params.big_as_place)
     return kind in FLAT_OF or kind in _INACTIVE_WHEN_OFF
 
 
-def is_working(params: CrapsParams, board: Board, kind: int, called: int) -> bool:
+def is_working(params: VersionedParams, board: Board, kind: int, called: int) -> bool:
     """Return True if a bet is on ("working"), so that the next roll can decide it.
 
     `called` is the player's setting for the bet: 0 for the default, 1 for on, or 2 for off.
@@ -151,7 +151,7 @@ def is_working(params: CrapsParams, board: Board, kind: int, called: int) -> boo
             return True
 
 
-def decide(params: CrapsParams, key: BetKey, called: int, roll: CrapsRoll) -> BetVerdict:
+def decide(params: VersionedParams, key: BetKey, called: int, roll: CrapsRoll) -> BetVerdict:
     """Return how `roll` affects the bet `key`.
 
     `called` is the player's setting for the bet: 0 for the default, 1 for on, or 2 for off.
@@ -215,7 +215,7 @@ def _travel(kind: CrapsBet, total: int) -> BetVerdict:
     return NOTHING if kind in _POINT_BETS else BetVerdict(BetEffect.MOVE, number=total)
 
 
-def _come(params: CrapsParams, kind: CrapsBet, total: int) -> BetVerdict:
+def _come(params: VersionedParams, kind: CrapsBet, total: int) -> BetVerdict:
     """Decide a pass or come bet on its come-out roll (R3, R13).
 
     In crapless craps, 2, 3, 11 and 12 are in `params.points`, so only a 7 decides the bet.
@@ -225,7 +225,7 @@ def _come(params: CrapsParams, kind: CrapsBet, total: int) -> BetVerdict:
     return LOSE if total in CRAPS_NUMBERS else _win(payouts.EVEN)
 
 
-def _dont_come(params: CrapsParams, kind: CrapsBet, total: int) -> BetVerdict:
+def _dont_come(params: VersionedParams, kind: CrapsBet, total: int) -> BetVerdict:
     """Decide a don't pass or don't come bet on its come-out roll (R12, R15)."""
     if total in params.points:
         return _travel(kind, total)
@@ -234,7 +234,7 @@ def _dont_come(params: CrapsParams, kind: CrapsBet, total: int) -> BetVerdict:
     return _win(payouts.EVEN) if total in CRAPS_NUMBERS else LOSE
 
 
-def _field(params: CrapsParams, total: int) -> BetVerdict:
+def _field(params: VersionedParams, total: int) -> BetVerdict:
     if total in {2, 12}:
         return _win(Odds(params.field_2 if total == 2 else params.field_12, 1))
     return _win(payouts.EVEN) if total in payouts.FIELD_EVEN else LOSE
@@ -308,7 +308,7 @@ def _twice_hard(number: int, roll: CrapsRoll) -> BetVerdict:
     return _win(payouts.TWICE_HARD_SAME if roll.total == number else payouts.TWICE_HARD_OTHER)
 
 
-def prizes(params: CrapsParams, key: BetKey, point: int) -> tuple[tuple[str, Odds], ...]:
+def prizes(params: VersionedParams, key: BetKey, point: int) -> tuple[tuple[str, Odds], ...]:
     """Return every payout that a bet can still win, each with a label of its condition.
 
     The label is empty if there is only one payout. `point` supplies the number of pass and don't

@@ -10,6 +10,8 @@ from functools import lru_cache
 from math import lcm
 from typing import NamedTuple
 
+from msgspec.structs import astuple
+
 from node.game.craps import bet_catalog, bet_names, bet_parser, dice
 from node.game.craps.bets import (
     ALL_KEYS,
@@ -34,7 +36,7 @@ from node.game.craps.board import (
     board_caps,
     project_board,
 )
-from node.game.craps.params import MULTIPLE_SCALE, VIG_EXACT, CrapsParams
+from node.game.craps.params import MULTIPLE_SCALE, VIG_EXACT, CrapsParams, VersionedParams
 from node.game.craps.payouts import LAY_ODDS, TRUE_ODDS
 from node.game.craps.refusals import CrapsRefusal, describe
 from node.game.craps.resolution import (
@@ -63,6 +65,7 @@ from node.game.rules import (
     Settlement,
     intern_key,
 )
+from node.game.versions import NEWEST_RULES
 from node.texts import Text, Wording
 
 GAME_NAME = "craps"
@@ -126,12 +129,12 @@ It is small, because a process runs only a few tables.
 class CrapsRules:
     """The rules of one craps table (R1 to R30). Immutable, except for internal caches."""
 
-    def __init__(self, params: CrapsParams) -> None:
+    def __init__(self, options: CrapsParams, rules_version: int = NEWEST_RULES) -> None:
         """Build the rules from options that have passed `CrapsParams.validate`."""
-        assert (error := params.validate()) is None, error
-        self.params = params
+        assert (error := options.validate()) is None, error
+        self.params = params = VersionedParams(*astuple(options), rules_version)  # type: ignore[call-arg]
         self.name = GAME_NAME
-        self.options = params
+        self.options = options
         self.allows_unsound = bool(params.allow_unsound)
         self.shooter_requirement = SHOOTER_REQUIREMENT
         self.shooter_bet = "pass"
@@ -142,7 +145,7 @@ class CrapsRules:
         self._board_caps = {
             key: caps for key in ALL_KEYS if any((caps := board_caps(key))[POINT + 1 :])
         }
-        self.bet_keys = ALL_KEYS.keys()
+        self.bet_keys = dict.fromkeys(filter(params.has_bet, ALL_KEYS)).keys()
         self._prizes = {key: _top_payout(params, key) for key in ALL_KEYS}
         self._rows: dict[tuple[Board | int, BetKey, int], _Row] = {}
 
@@ -189,7 +192,7 @@ class CrapsRules:
         """
         entry = self._limits.get(key)
         if entry is None:
-            is_known = key in ALL_KEYS
+            is_known = key in self.bet_keys
             return Refusal(
                 CrapsRefusal.NOT_OFFERED if is_known else CrapsRefusal.NO_SUCH_BET, tuple(key)
             )
@@ -267,7 +270,7 @@ class CrapsRules:
         """Return a `Refusal` if `amount` chips cannot be taken off a bet (R11 to R13, R23)."""
         bet = bets.get(key)
         if bet is None:
-            return _missing_bet(key)
+            return _missing_bet(self, key)
         if amount <= 0:
             return Refusal(CrapsRefusal.NOT_POSITIVE, (*key, amount))
         if amount > bet.stake:
@@ -292,7 +295,7 @@ class CrapsRules:
         """
         # Calls are allowed whenever betting is open (R17, R21).
         if key not in bets:
-            return _missing_bet(key)
+            return _missing_bet(self, key)
         if not is_callable(self.params, key.kind):
             return Refusal(CrapsRefusal.NOT_CALLABLE, tuple(key))
         return None if working in {0, 1, 2} else Refusal(CrapsRefusal.NO_SUCH_CALL, (working,))
@@ -443,7 +446,7 @@ class CrapsRules:
         return bet_catalog.visible_board(board, keys)
 
 
-def load_rules(params: bytes) -> CrapsRules | str:
+def load_rules(params: bytes, rules_version: int = NEWEST_RULES) -> CrapsRules | str:
     """Build craps rules from encoded `CrapsParams`, or return an error message.
 
     Empty bytes select the defaults. The house edge is checked separately by
@@ -452,16 +455,16 @@ def load_rules(params: bytes) -> CrapsRules | str:
     options = load_options(CrapsParams, GAME_NAME, params)
     if isinstance(options, str):
         return options
-    return options.validate() or rules_for(options)
+    return options.validate() or rules_for(options, rules_version)
 
 
 @lru_cache(maxsize=RULES_CACHE_SIZE)
-def rules_for(options: CrapsParams) -> CrapsRules:
-    """Return the process-wide `CrapsRules` for these options."""
-    return CrapsRules(options)
+def rules_for(options: CrapsParams, rules_version: int) -> CrapsRules:
+    """Return the process-wide `CrapsRules` for these options and this rules version."""
+    return CrapsRules(options, rules_version)
 
 
-def _bet_limits(params: CrapsParams, key: BetKey) -> _BetLimits:
+def _bet_limits(params: VersionedParams, key: BetKey) -> _BetLimits:
     kind = CrapsBet(key.kind)
     if (limit_class := KINDS[kind].limit_class) is None:
         return _BetLimits(_ALWAYS, 0, 1, 0)
@@ -483,7 +486,7 @@ def _bet_limits(params: CrapsParams, key: BetKey) -> _BetLimits:
     )
 
 
-def _top_payout(params: CrapsParams, key: BetKey) -> Odds:
+def _top_payout(params: VersionedParams, key: BetKey) -> Odds:
     """Return a bet's highest payout ratio over all points."""
     points = params.points if key.kind in FLAT_OF else (0, *params.points)
     pays = [odds for point in points for _, odds in prizes(params, key, point)]
@@ -494,8 +497,9 @@ def _odds_payout(kind: int, number: int) -> Odds:
     return (LAY_ODDS if kind in LAID_ODDS else TRUE_ODDS)[number]
 
 
-def _missing_bet(key: BetKey) -> Refusal:
-    return Refusal(CrapsRefusal.NO_BET if key in ALL_KEYS else CrapsRefusal.NO_SUCH_BET, tuple(key))
+def _missing_bet(rules: CrapsRules, key: BetKey) -> Refusal:
+    is_known = key in rules.bet_keys
+    return Refusal(CrapsRefusal.NO_BET if is_known else CrapsRefusal.NO_SUCH_BET, tuple(key))
 
 
 def _inexact(key: BetKey, total: int, unit: int) -> Refusal:

@@ -4,7 +4,7 @@ from itertools import count
 from math import gcd
 
 from node.game.craps.bets import CrapsBet
-from node.game.craps.params import VIG_DOWN, VIG_NEAREST, VIG_PERCENT, CrapsParams
+from node.game.craps.params import VIG_DOWN, VIG_NEAREST, VIG_PERCENT, VersionedParams
 from node.game.craps.payouts import LAY_ODDS, TRUE_ODDS
 from node.game.rules import BetKey
 
@@ -25,7 +25,7 @@ def _vig_base(key: BetKey, stake: int) -> int:
     return stake if key.kind == CrapsBet.BUY else gross_win(key, stake)
 
 
-def vig_due(params: CrapsParams, key: BetKey, stake: int) -> int:
+def vig_due(params: VersionedParams, key: BetKey, stake: int) -> int:
     """Return the vig of a buy or lay bet in whole chips, rounded as the house options say."""
     hundredths = VIG_PERCENT * _vig_base(key, stake)
     if params.vig_rounding == VIG_DOWN:
@@ -44,7 +44,7 @@ def exact_vig_unit(key: BetKey, unit: int) -> int:
     return unit * (chips_per_vig // gcd(_vig_base(key, unit), chips_per_vig))
 
 
-def minimum_stake_for_vig(params: CrapsParams, key: BetKey, unit: int) -> int:
+def minimum_stake_for_vig(params: VersionedParams, key: BetKey, unit: int) -> int:
     """Return the smallest multiple of `unit` that is large enough for its vig.
 
     The vig must be less than the win, and at most a quarter of stake plus vig. The vig grows much

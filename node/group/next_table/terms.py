@@ -36,7 +36,7 @@ def validate_terms(terms: Terms) -> str | None:
         return "they continue another game"
     if params.buy_in < 1:
         return "the buy-in must be at least 1, or nobody could bet"
-    rules = rules_of_table(params.rules)
+    rules = rules_of_table(params)
     return rules if isinstance(rules, str) else validate_params(params, 1)
 
 

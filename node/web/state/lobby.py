@@ -188,4 +188,4 @@ def owners_lobby(lobby: LobbyView, group: OpenGroup, guest_address: str) -> Lobb
 @lru_cache(maxsize=1)
 def _rules(encoded_params: bytes) -> GameRules:
     """Return the game's rules in encoded `GameParams`, which must be valid."""
-    return valid_rules(decode_params(encoded_params).rules)
+    return valid_rules(decode_params(encoded_params))

@@ -56,7 +56,7 @@ def test_lobby_founds_a_table_with_the_scenarios_rules_and_seats_a_phone(tmp_pat
     assert outcome.counters["guest_bets"] > 0
     wanted = parse_scenario(f'name = "x"\ntier = "node"\n{table}').params
     params = params_of(load_table(DataDir(tmp_path / "0-1").require_current().table))
-    assert valid_rules(params.rules).options == valid_rules(wanted.rules).options
+    assert valid_rules(params).options == valid_rules(wanted).options
     assert (params.buy_in, params.rake_bp, params.betting_max_ms) == (10_000, 100, 10_000)
 
 

@@ -43,7 +43,7 @@ def play(table: str) -> Outcome:
 def test_the_cases_change_every_house_rule_that_is_not_reported_as_unchecked() -> None:
     changed: dict[type, set[str]] = {}
     for table in HOUSE_RULES:
-        options = valid_rules(parse_scenario(f"{ALONE}[table]\n{table}").params.rules).options
+        options = valid_rules(parse_scenario(f"{ALONE}[table]\n{table}").params).options
         defaults = asdict(type(options)())
         changed.setdefault(type(options), set(BONUS_RULES)).update(
             name for name, value in asdict(options).items() if value != defaults[name]
@@ -55,7 +55,7 @@ def test_the_cases_change_every_house_rule_that_is_not_reported_as_unchecked() -
 @pytest.mark.parametrize("table", ["", *HOUSE_RULES])
 def test_model_and_game_agree_on_every_bet_and_roll(table: str) -> None:
     params = parse_scenario(f"{ALONE}[table]\n{table}").params
-    rules, rng = valid_rules(params.rules), random.Random(1)
+    rules, rng = valid_rules(params), random.Random(1)
     model = reference_for(rules.options)
     rolls = sorted({tuple(sorted(dice)) for dice in model.rolls})
     outcomes = [tuple(map(int, name.split("-"))) for name in rules.outcome_names]

@@ -11,7 +11,7 @@ from node.game.registry import encode_choice, rules_of_table
 def make_plan(game: int, names: Iterable[str], **changes: Any) -> SimulationPlan:
     fields: dict[str, Any] = {
         "params": GameParams(),
-        "rules": rules_of_table(encode_choice(game)),
+        "rules": rules_of_table(GameParams(rules=encode_choice(game))),
         "names": tuple(names),
         "hands": 100,
         "session_hands": 10,

@@ -102,7 +102,9 @@ def test_simulation_ends_under_house_rules_and_says_what_it_left_out(
 
 def test_simulation_says_why_it_cannot_roll_at_a_table_without_bets() -> None:
     kinds = make_plan(CRAPS, []).rules.kind_names
-    rules = rules_of_table(encode_choice(CRAPS, CrapsParams(closed=tuple(sorted(kinds)))))
+    rules = rules_of_table(
+        GameParams(rules=encode_choice(CRAPS, CrapsParams(closed=tuple(sorted(kinds)))))
+    )
     with pytest.raises(OperatorError, match="accepts no bet before roll 1"):
         simulate(make_plan(CRAPS, ["pass"], rules=rules))
 

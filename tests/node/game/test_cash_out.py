@@ -29,7 +29,7 @@ WAYS = {2: 1, 3: 2, 4: 3, 5: 4, 6: 5, 8: 5, 9: 4, 10: 3, 11: 2, 12: 1}
 
 
 def rules_named(name: str) -> GameRules:
-    rules = rules_of_table(CHOICES[name])
+    rules = rules_of_table(GameParams(rules=CHOICES[name]))
     assert not isinstance(rules, str), rules
     return rules
 

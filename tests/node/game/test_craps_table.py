@@ -4,6 +4,7 @@ from consensus.encoding import encode
 from node.game.craps.bets import CrapsBet
 from node.game.craps.params import CrapsParams
 from node.game.operations import Leave, PassDice, PlaceBet, Roll, Tick
+from node.game.params import GameParams
 from node.game.receipts import ReceiptCode, describe
 from node.game.registry import CRAPS, GameChoice, encode_choice, load_games
 from node.game.session import Phase
@@ -12,22 +13,27 @@ from tests.node.game.tables import SHORT_TIMERS, GameHarness
 
 
 def test_empty_game_choice_loads_craps_with_default_rules() -> None:
-    rules = load_games(b"")
+    rules = load_games(GameParams())
     assert not isinstance(rules, str)
     assert rules[CRAPS].name == "craps"
-    bar_two_rules = load_games(encode_choice(CRAPS, CrapsParams(bar=2)))
+    bar_two_rules = load_games(GameParams(rules=encode_choice(CRAPS, CrapsParams(bar=2))))
     assert not isinstance(bar_two_rules, str)
     assert bar_two_rules[CRAPS] is not rules[CRAPS]
 
 
 def test_invalid_game_choice_returns_an_error_message() -> None:
-    assert load_games(b"\x00") == "invalid game choice: Expected `array`, got `int`"
-    assert load_games(encode(GameChoice(99))) == "this version does not support game number 99"
-    assert load_games(encode(GameChoice(CRAPS, b"\x00"))) == (
+    assert (
+        load_games(GameParams(rules=b"\x00")) == "invalid game choice: Expected `array`, got `int`"
+    )
+    assert (
+        load_games(GameParams(rules=encode(GameChoice(99))))
+        == "this version does not support game number 99"
+    )
+    assert load_games(GameParams(rules=encode(GameChoice(CRAPS, b"\x00")))) == (
         "options of craps: Expected `array`, got `int`"
     )
     assert (
-        load_games(encode_choice(CRAPS, CrapsParams(bar=3)))
+        load_games(GameParams(rules=encode_choice(CRAPS, CrapsParams(bar=3))))
         == "bar is 3; don't pass can bar 2 or 12"
     )
 

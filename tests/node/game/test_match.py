@@ -15,7 +15,7 @@ from node.game.craps.refusals import CrapsRefusal
 from node.game.felt import nearest_amount
 from node.game.game_clock import GameClock
 from node.game.options import StakeLimits
-from node.game.params import CHIPS_MAX, GUESTS_MAX, HANDS_MAX, encode_params
+from node.game.params import CHIPS_MAX, GUESTS_MAX, HANDS_MAX, GameParams, encode_params
 from node.game.receipts import ReceiptCode
 from node.game.registry import (
     CRAPS,
@@ -204,7 +204,7 @@ def test_match_offers_its_cards_whatever_the_options_of_an_older_version_say() -
     )
     game = start(rules=encode_choice(CRAPS, options))
     for outcome, expected in (FOUR, ["pass", "dont", "field"]), (FIVE, ["buy 4", "lay 4", "field"]):
-        rules, board = rules_in_hand(valid_rules(game.state.params.rules), 1), game.session().board
+        rules, board = rules_in_hand(valid_rules(game.state.params), 1), game.session().board
         is_open = [key for key in rules.bet_keys if not rules.check_bet(board, {}, key, 6)]
         assert sorted(map(rules.bet_name, is_open)) == sorted(expected)
         game.bet(0, FIELD, 6)
@@ -284,7 +284,7 @@ def test_bets_on_the_target_stay_open_when_the_stake_is_the_maximum(
     maximum: int,
 ) -> None:
     options = CrapsParams(number=StakeLimits(maximum, maximum))
-    rules = rules_in_hand(valid_rules(encode_choice(CRAPS, options)), 1)
+    rules = rules_in_hand(valid_rules(GameParams(rules=encode_choice(CRAPS, options))), 1)
     for point in options.points:
         board, _ = rules.advance(rules.opening_board(), SUMS.index(point))
         for kind in BUY, LAY:

@@ -10,6 +10,7 @@ from consensus.encoding import Record
 from netsim.checkers.references import reference_for
 from node.errors import OperatorError
 from node.game.options import AllowUnsound, RuleHelp, StakeLimits
+from node.game.params import GameParams
 from node.game.registry import GAMES, SICBO, Game, encode_choice, index_games, valid_rules
 from node.game.rules import Bet
 
@@ -46,7 +47,7 @@ def test_simulator_says_where_to_add_a_missing_reference_model() -> None:
 
 @pytest.mark.parametrize("game", GAMES.values(), ids=lambda game: game.name)
 def test_rules_agree_with_their_record_and_their_model(game: Game) -> None:
-    rules = valid_rules(encode_choice(game.number))
+    rules = valid_rules(GameParams(rules=encode_choice(game.number)))
     assert (rules.name, rules.options) == (game.name, game.options())
     assert reference_for(rules.options).dice_tag == f"{game.name}/dice".encode()
     bets = {key: Bet(10, 0) for key in rules.bet_keys if rules.bet_name(key) == rules.shooter_bet}

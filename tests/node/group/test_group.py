@@ -120,7 +120,7 @@ async def test_continue_carries_the_hand_and_play_again_starts_over(
         params = encode_params(replace(PARAMS, hands=2, max_sessions=1))
         bob.join(await ann.host(NewTable(name="Friday", params=params)))
         await start(ann, bob)
-        rules, first = valid_rules(PARAMS.rules), (await ann.control.view()).match
+        rules, first = valid_rules(PARAMS), (await ann.control.view()).match
         await ann.control.submit((Sit(0),))
         view = await ann.control.wait_for_view(lambda view: view.betting)
         while view.match and view.match.hand == 1:
@@ -140,7 +140,7 @@ async def test_continue_after_the_last_hand_is_a_new_match_with_the_buy_in(tmp_p
         params = encode_params(replace(PARAMS, hands=2, max_sessions=1))
         bob.join(await ann.host(NewTable(name="Friday", params=params)))
         await start(ann, bob)
-        rules, first = valid_rules(PARAMS.rules), (await ann.control.view()).match
+        rules, first = valid_rules(PARAMS), (await ann.control.view()).match
         await ann.control.submit((Sit(0),))
         while not (old := await ann.control.wait_for_view(lambda v: v.betting or v.ended)).ended:
             await ann.control.submit(operations_of(("pass 4",), old, rules))

@@ -12,6 +12,7 @@ from consensus.protocol.messages import Header
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PassDice, PlaceBet, PlaceBets, Ready, Reduce, TakeDown, Working
+from node.game.params import GameParams
 from node.game.receipts import DONE
 from node.game.registry import load_games
 from node.proofs.receipt import (
@@ -149,7 +150,7 @@ def test_outcome_text_names_the_player_the_operation_and_the_time(
         height=1_200, time_ms=1_797_000_000_000, index=0, player=0, seq=1, operation=operation,
         receipt=DONE,
     )  # fmt: skip
-    [rules] = load_games(b"").values()  # type: ignore[union-attr]
+    [rules] = load_games(GameParams()).values()  # type: ignore[union-attr]
     line = outcome_text(verified, {0: "anna"}, rules)
     when = datetime(2026, 12, 11, 14, 40, tzinfo=UTC).astimezone()
     assert line == f"anna asked to {text} in block 1,200 ({when:%Y-%m-%d %H:%M %z}): done"

@@ -26,7 +26,7 @@ SKIP_EDGES = {"allow_unsound": "1"}
 
 def table_of(request: TableRequest) -> tuple[GameParams, GameRules]:
     params = decode_params(table_settings(request)[1])
-    rules = rules_of_table(params.rules)
+    rules = rules_of_table(params)
     assert not isinstance(rules, str), rules
     return params, rules
 

@@ -35,7 +35,7 @@ def test_proposal_lists_only_the_changes_in_the_words_of_the_new_table_form(
 
 def test_changed_rules_keep_the_others_and_another_game_drops_the_house_rules() -> None:
     def described(params: GameParams) -> str:
-        rules = rules_of_table(params.rules)
+        rules = rules_of_table(params)
         assert not isinstance(rules, str)
         return describe_params(params, rules)
 
@@ -63,7 +63,7 @@ def test_default_minimum_bet_is_at_most_the_buy_in(
     params, _ = parse_params("craps", ())
     for change in changes:
         params = change_params(params, [change])
-    rules = rules_of_table(params.rules)
+    rules = rules_of_table(params)
     assert not isinstance(rules, str)
     assert isinstance(rules.options, CrapsParams)
     assert (rules.options.field.minimum, rules.options.field.maximum) == limits

@@ -25,7 +25,7 @@ from tests.work import count_lines
 
 NAMES = [f"P{slot}" for slot in range(8)]
 LATECOMER, SPECTATOR = 6, 7
-RULES = valid_rules(MATCH.rules)
+RULES = valid_rules(MATCH)
 
 
 def last_hand(rake_bp: int = 0) -> GameHarness:

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import SigningKey
 from node.game.operations import PlaceBets
+from node.game.params import GameParams
 from node.game.registry import GAMES, encode_choice, valid_rules
 from node.replica import guest_budget
 from node.replica.mempool import ACTIONS_AHEAD_MAX, sign_action
@@ -42,7 +43,7 @@ def test_shipped_limits_are_those_of_the_node(*, rewrite: bool) -> None:
 
 def test_every_combined_bet_of_every_game_fits_into_one_action() -> None:
     """It is all or nothing, so the page cannot split it."""
-    games = (valid_rules(encode_choice(number)) for number in GAMES)
+    games = (valid_rules(GameParams(rules=encode_choice(number))) for number in GAMES)
     view = replace(TABLE, me=-1)  # The fixture's player has craps bets.
     offered = [each for rules in games for each in game_page_state(rules, view).combinations]
     assert offered

@@ -9,6 +9,7 @@ import pytest
 from node.errors import OperatorError
 from node.game import operations as game
 from node.game.craps.bets import CrapsBet
+from node.game.params import GameParams
 from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_of_table
 from node.replica.membership import EndGame, RemoveGuests, SetLocked
 from node.replica.mempool import AnyOperation
@@ -68,7 +69,7 @@ def test_api_reference_and_these_tests_cover_every_named_operation() -> None:
 
 @pytest.mark.parametrize("name", NUMBERS)
 def test_every_bet_of_a_game_has_a_name_of_its_own(name: str) -> None:
-    rules = rules_of_table(encode_choice(NUMBERS[name]))
+    rules = rules_of_table(GameParams(rules=encode_choice(NUMBERS[name])))
     assert not isinstance(rules, str), rules
     assert {key for entry in rules.bet_catalog() for key, _ in entry.bets} <= set(rules.bet_keys)
     for key in rules.bet_keys:

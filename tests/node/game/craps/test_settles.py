@@ -145,7 +145,7 @@ def table(chosen: CrapsParams, bank: int) -> GameHarness:
 def test_accepted_bets_settle_without_failure_for_every_roll(
     chosen: CrapsParams, bank: int, hands: list[tuple[list[Move], int]]
 ) -> None:
-    assert not isinstance(load_games(encode_choice(CRAPS, chosen)), str)
+    assert not isinstance(load_games(GameParams(rules=encode_choice(CRAPS, chosen))), str)
     game = table(chosen, bank)
     for hand_moves, next_outcome in hands:
         for move in hand_moves:

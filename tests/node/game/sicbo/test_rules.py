@@ -11,6 +11,7 @@ from node.game.craps.params import CrapsParams
 from node.game.odds import analyze, analyze_wagers, validate_house_edge
 from node.game.one_roll import OneRollRefusal
 from node.game.options import StakeLimits
+from node.game.params import GameParams
 from node.game.registry import (
     CRAPS,
     SICBO,
@@ -254,11 +255,11 @@ def test_sic_bo_bets_cannot_be_turned_off_have_no_vig_or_dependents_and_are_remo
 def test_options_given_by_name_round_trip_through_the_table_parameters() -> None:
     options = named_options(SICBO, {"pair_pay": 6, "triple": [1, 50]})
     assert options == SicboParams(pair_pay=6, triple=StakeLimits(1, 50))
-    rules = rules_of_table(encode_choice(SICBO, options))
+    rules = rules_of_table(GameParams(rules=encode_choice(SICBO, options)))
     assert not isinstance(rules, str)
     assert (rules.name, rules.options) == (GAME_NAME, options)
     assert decode_as(encode(options), SicboParams) == options
-    default_rules = rules_of_table(encode_choice(SICBO))
+    default_rules = rules_of_table(GameParams(rules=encode_choice(SICBO)))
     assert not isinstance(default_rules, str)
     assert default_rules.options == SicboParams()
 
@@ -280,10 +281,12 @@ def test_odd_and_even_bets_are_refused_when_the_option_disables_them() -> None:
 
 def test_game_choice_with_default_values_has_exactly_one_valid_encoding() -> None:
     error_suffix = "must be encoded as empty bytes"
-    explicit_game_error = load_games(encode(GameChoice(CRAPS)))
+    explicit_game_error = load_games(GameParams(rules=encode(GameChoice(CRAPS))))
     assert isinstance(explicit_game_error, str)
     assert explicit_game_error.endswith(error_suffix)
-    explicit_options_error = load_games(encode(GameChoice(SICBO, encode(SicboParams()))))
+    explicit_options_error = load_games(
+        GameParams(rules=encode(GameChoice(SICBO, encode(SicboParams()))))
+    )
     assert isinstance(explicit_options_error, str)
     assert explicit_options_error.endswith(error_suffix)
     assert encode_choice(SICBO, SicboParams()) == encode_choice(SICBO)
