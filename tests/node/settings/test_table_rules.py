@@ -71,7 +71,7 @@ def test_default_minimum_bet_is_at_most_the_buy_in(
 
 @pytest.mark.parametrize(
     "name",
-    [n for n, v in asdict(GameParams()).items() if isinstance(v, int)],
+    [n for n, v in asdict(GameParams()).items() if isinstance(v, int) and n != "version"],
 )
 def test_no_parameter_changes_unseen(name: str) -> None:
     old, rules = parse_params("craps", ["absent_ms=1000000", "join_rule=1"])

@@ -25,7 +25,7 @@ def test_craps_options_round_trip_through_their_encoding() -> None:
     assert decode_as(encode(params), CrapsParams) == params
     rules = load_rules(encode(params))
     assert isinstance(rules, CrapsRules)
-    assert rules.params == params
+    assert rules.options == params
 
 
 def test_load_rules_returns_one_shared_instance_per_set_of_options() -> None:

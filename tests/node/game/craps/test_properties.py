@@ -198,7 +198,7 @@ def test_bet_settles_the_same_when_game_state_is_reduced_to_the_parts_that_it_us
     projected = project_board(board, caps)
     bets, projected_bets = {key: Bet(6600, 1)}, {key: Bet(6600, 1)}
     # A new instance has no settlements cached from the full board.
-    uncached_rules = CrapsRules(rules.params)
+    uncached_rules = CrapsRules(rules.options)
     for outcome in rolls:
         rows = rules.settle(board, bets, outcome)
         assert rows == uncached_rules.settle(projected, projected_bets, outcome)
@@ -256,7 +256,7 @@ def test_settlements_cached_from_earlier_rolls_match_uncached_settlements(
         for working in range(3)
     ]
     uncached = [
-        CrapsRules(rules.params).settle(board, variant, outcome) for variant in bets_by_call
+        CrapsRules(rules.options).settle(board, variant, outcome) for variant in bets_by_call
     ]
     for working in (0, 1, 2, 1, 0):
         assert rules.settle(board, bets_by_call[working], outcome) == uncached[working]
