@@ -6,10 +6,13 @@ import click
 
 from node.cli.options import data_option, input_validation, select_table, table_option
 from node.cli.progress import showing_activity
-from node.results.inspection import open_store
+from node.cli.stored_status import result_lines, result_to_dict
+from node.proofs.audit import open_store_of
+from node.results.without_rules import dice_of, stored_summary, why_not_executable
 from node.runtime.saved_statistics import outcomes_above
 from node.storage.config import DataDir
 from node.storage.table_file import load_table, rules_of
+from node.views.columns import isolate_names
 from node.views.fairness import FairnessMeter, fairness_text, fairness_to_dict
 
 EXIT_ALARM = 1
@@ -28,10 +31,18 @@ def fairness(data_dir: DataDir, table_id: str | None, as_json: bool) -> int:
     """
     with input_validation():
         table_dir = select_table(data_dir, table_id)
-        rules = rules_of(load_table(table_dir.table))
-    with open_store(table_dir) as store, showing_activity("checking the rolls"):
+        table = load_table(table_dir.table, needs_rules=False)
+        missing = why_not_executable(table)
+        rules = dice_of(table) if missing else rules_of(table)
+    with open_store_of(table_dir, table) as store, showing_activity("checking the rolls"):
         meter = FairnessMeter.of(rules)
         meter.add_all(outcomes_above(store, rules, 0))
     report = meter.report()
-    click.echo(json.dumps(fairness_to_dict(report)) if as_json else fairness_text(report))
+    stored = result_to_dict(table, missing, stored_summary(data_dir, table)) if missing else {}
+    if as_json:
+        click.echo(json.dumps(fairness_to_dict(report) | stored))
+    else:
+        click.echo(fairness_text(report))
+        if stored:
+            click.echo(isolate_names("\n".join(result_lines(stored))))
     return EXIT_ALARM if report.alarm else 0

@@ -16,10 +16,19 @@ import click
 import msgspec
 
 from consensus.encoding import DecodeError
-from node.cli.options import WholeNumber, data_option, select_table, session_option, table_option
+from node.cli.options import (
+    WholeNumber,
+    command_text,
+    data_option,
+    select_table,
+    session_option,
+    table_option,
+)
+from node.cli.partial_check import evidence_lines, evidence_to_dict
 from node.cli.progress import ProgressLine
 from node.errors import OperatorError, printable_line
 from node.game.operations import Rebuy, SetPaused
+from node.game.versions import KNOWN_RULES, release_of
 from node.proofs.audit import (
     STANDARD_INPUT,
     AuditResult,
@@ -28,11 +37,13 @@ from node.proofs.audit import (
     open_lineage,
 )
 from node.proofs.bet_outcome import BetId
-from node.proofs.lineage import ProvedMove
+from node.proofs.chain_evidence import ChainEvidence
+from node.proofs.lineage import SignedMove
 from node.proofs.prover import Prover
 from node.proofs.receipt import operation_text, outcome_text, when_text
 from node.proofs.replay import MissingError, RefutedError
 from node.proofs.verifier import ProvedBet, VerifiedBundle
+from node.proofs.without_rules import Evidence, PartlyCheckedError, missing_rules
 from node.replica.genesis import Descriptor
 from node.replica.membership import (
     Admit,
@@ -46,7 +57,7 @@ from node.replica.membership import (
 from node.results.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.files import atomic_file
-from node.storage.table_file import load_table, rules_of
+from node.storage.table_file import Table, load_table, rules_of
 from node.texts import join_names
 from node.views.wording import plural
 
@@ -93,6 +104,9 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     are the tables from which that game has moved.
     The last line says what this cannot show, such as that a sole computer's dice were fair.
 
+    If this version lacks the table's rules, it checks the signatures, blocks and dice, but not the
+    payouts. The result is then at best inconclusive.
+
     Exit code: 0 proved, 1 refuted, 2 inconclusive.
     """
     target = data_dir.root if path is None else path
@@ -100,12 +114,15 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     def check() -> dict[str, object]:
         if path is None and table_id is None:
             data_dir.require_current()
-        if target != STANDARD_INPUT and target.is_dir():
-            with ProgressLine() as line:
-                audit = audit_data_dir(target, table_id, partial(line.count, units="blocks"))
-            result = _audit_to_dict(audit)
-        else:
-            result = _proof_to_dict(audit_file(target, table_id))
+        try:
+            if target != STANDARD_INPUT and target.is_dir():
+                with ProgressLine() as line:
+                    audit = audit_data_dir(target, table_id, partial(line.count, units="blocks"))
+                result = _audit_to_dict(audit)
+            else:
+                result = _proof_to_dict(audit_file(target, table_id))
+        except PartlyCheckedError as error:
+            result = _partial_to_dict(error)
         own_ids = [chain_id.hex() for chain_id in data_dir.table_ids()]
         if table_id is None and target != data_dir.root and own_ids:
             result["is_own_table"] = result["table_id"] in own_ids
@@ -117,6 +134,8 @@ def verify(path: Path | None, data_dir: DataDir, *, table_id: bytes | None, as_j
     elif code == EXIT_PROVED:
         click.echo(_result_text(result))
     else:
+        if "checked" in result:
+            click.echo(_partial_text(result))
         click.echo(f"{result['verdict']}: {result['reason']}", err=True)
     return code
 
@@ -179,7 +198,9 @@ def prove(
 
     def build() -> bytes:
         table_dir = select_table(data_dir, table_id)
-        table = load_table(table_dir.table)
+        table = load_table(table_dir.table, needs_rules=False)
+        if missing := missing_rules(table.descriptor):
+            raise MissingError(f"{missing}, and a proof needs them: {_advice(data_dir, table)}")
         with (
             open_store(table_dir) as store,
             open_lineage(table_dir, table, store) as lineage,
@@ -226,20 +247,30 @@ def prove(
     return EXIT_PROVED
 
 
+def _advice(data_dir: DataDir, table: Table) -> str:
+    """Return what a player can do instead of proving something at a table without rules."""
+    version = table.descriptor.version
+    check = command_text(data_dir, f"verify --table {table.chain_id.hex()}")
+    other = "" if version in KNOWN_RULES else f"make it with {release_of(version)}, or "
+    return f"{other}check the game's signatures, blocks and dice with {check}"
+
+
 def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, Any]]:
     """Run `check` and return the exit code with its result, or with the reason it failed."""
     try:
-        return EXIT_PROVED, {"verdict": "proved", **check()}
+        result = {"verdict": "proved", **check()}
     except RefutedError as error:
         return EXIT_REFUTED, {"verdict": "refuted", "reason": printable_line(str(error))}
     except (MissingError, OperatorError) as error:
         reason = str(error)
     except DecodeError as error:
         reason = f"the data is damaged: {error}"
+    else:
+        return EXIT_PROVED if result["verdict"] == "proved" else EXIT_INCONCLUSIVE, result
     return EXIT_INCONCLUSIVE, {"verdict": "inconclusive", "reason": printable_line(reason)}
 
 
-def _limits_to_dict(proved: AuditResult | VerifiedBundle) -> dict[str, object]:
+def _limits_to_dict(proved: AuditResult | VerifiedBundle | Evidence) -> dict[str, object]:
     """Return the caveat for a proof: whether one player could have rigged the dice, and how often.
 
     A table's only validator generates the dice alone, and so could choose them. In the result,
@@ -261,9 +292,9 @@ def _validator_names(descriptor: Descriptor) -> list[str]:
     return sorted(descriptor.members[index].nickname for index in descriptor.validators)
 
 
-def _move_to_dict(move: ProvedMove) -> dict[str, object]:
+def _move_to_dict(move: SignedMove) -> dict[str, object]:
     return {
-        "height": move.state.height,
+        "height": move.descriptor.start_height,
         "from_table_id": move.checkpoint.chain_id.hex(),
         "from_validators": move.descriptor.origins[-1].validators,
         "validators": _validator_names(move.descriptor),
@@ -290,6 +321,24 @@ def _audit_to_dict(audit: AuditResult) -> dict[str, object]:
         "ended": audit.has_ended,
         "signatures": audit.signatures,
         "convictions": msgspec.to_builtins(audit.convictions),
+    }
+
+
+def _partial_to_dict(error: PartlyCheckedError) -> dict[str, object]:
+    evidence = error.evidence
+    moves = [*map(_move_to_dict, evidence.moves)]
+    if isinstance(evidence, ChainEvidence):
+        for entry, move in zip(moves, evidence.moves, strict=True):
+            entry["dropped_blocks"] = evidence.dropped.get(move.descriptor.start_height)
+    return {
+        "verdict": "inconclusive",
+        "reason": printable_line(str(error)),
+        "table": evidence.table.descriptor.name,
+        "table_id": evidence.table.chain_id.hex(),
+        "epochs": evidence.epochs,
+        **_limits_to_dict(evidence),
+        "moves": moves,
+        **evidence_to_dict(evidence),
     }
 
 
@@ -345,13 +394,38 @@ def _bet_to_dict(proof: VerifiedBundle, bet: ProvedBet) -> dict[str, object]:
     }
 
 
-def _result_text(result: dict[str, Any]) -> str:
-    lines = [f"proved  for table {result['table']} ({result['table_id']})"]
+def _heading(verdict: str, result: dict[str, Any]) -> list[str]:
+    lines = [f"{verdict} for table {result['table']} ({result['table_id']})"]
     if result.get("is_own_table") is False:
         lines.append(
             "warning this is not your table: anyone can create a table with any player names"
         )
-    lines += (line for move in result["moves"] for line in _move_lines(move))
+    return [*lines, *(line for move in result["moves"] for line in _move_lines(move))]
+
+
+def _skipped_lines(result: dict[str, Any]) -> Iterator[str]:
+    for first, last in result.get("skipped", ()):
+        yield (
+            f"skipped blocks {first:,} to {last:,}, some of which are not readable here; "
+            "only the signatures of the next move vouch for them"
+        )
+
+
+def _limit_line(result: dict[str, Any]) -> str:
+    moved = "; nor that the others did not play on at an earlier table" * bool(result["moves"])
+    return f"limit   {_limit_text(result['houses'])}{moved}"
+
+
+def _partial_text(result: dict[str, Any]) -> str:
+    unchecked = "the payouts, and how a bet ended"
+    if "blocks" in result:
+        unchecked = "the payouts, the players' actions, and each roll's session and closing block"
+    lines = [*evidence_lines(result), *_skipped_lines(result), f"skipped {unchecked}"]
+    return "\n".join([*_heading("partly checked", result), *lines, _limit_line(result)])
+
+
+def _result_text(result: dict[str, Any]) -> str:
+    lines = _heading("proved ", result)
     if "blocks" in result:
         finality = "; all are final" + " or were carried on" * bool(result["moves"])
         lines += [
@@ -363,11 +437,7 @@ def _result_text(result: dict[str, Any]) -> str:
             f"{plural(result['payouts'], 'payout')} recomputed",
             f"chips   {result['chips']:,} after every block, equal to the number issued",
         ]
-        lines += (
-            f"skipped blocks {first:,} to {last:,}, some of which are not readable here; "
-            "only the signatures of the next move vouch for them"
-            for first, last in result["skipped"]
-        )
+        lines += _skipped_lines(result)
         lines += (
             f"dice    {plural(made['rolls'], 'roll')} made by {_computers(made['names'])}"
             for made in result["dealers"]
@@ -383,10 +453,7 @@ def _result_text(result: dict[str, Any]) -> str:
         lines.append(f"action  {result['operation']['text']}")
     elif result.get("ended"):
         lines.append("ended   the last block ended the game")
-    limit = _limit_text(result["houses"])
-    if result["moves"]:
-        limit += "; nor that the others did not play on at an earlier table"
-    return "\n".join([*lines, f"limit   {limit}"])
+    return "\n".join([*lines, _limit_line(result)])
 
 
 def _computers(names: Sequence[str]) -> str:

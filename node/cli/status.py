@@ -1,7 +1,7 @@
 """`bitcraps status`: report a node's state without changing anything."""
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Any
 
 import click
@@ -17,6 +17,7 @@ from node.cli.options import (
     session_option,
     table_option,
 )
+from node.cli.stored_status import result_lines, stored_status
 from node.control.control_socket import query_node
 from node.control.requests import GetDiagnosis, GetStatus
 from node.errors import OperatorError
@@ -30,6 +31,7 @@ from node.results.inspection import (
     state_root_at,
     verification_command,
 )
+from node.results.without_rules import why_not_executable
 from node.runtime.saved_statistics import outcomes_above
 from node.settings.table_rules import describe_params
 from node.storage.config import DataDir, TableDir
@@ -65,11 +67,13 @@ def status(
 ) -> None:
     """Show the table, the chip counts and your node's status.
 
-    Reads the data directory and, if the node is running, also queries the node.
+    Reads the data directory and, if the node is running, also queries the node. If this version
+    lacks the table's rules, it shows the stored result.
     """
     with input_validation():
         table_dir = select_table(data_dir, table_id)
-        table = load_table(table_dir.table)
+        table = load_table(table_dir.table, needs_rules=False)
+        missing = why_not_executable(table)
         if session is not None and roll is None:
             raise OperatorError("--session requires --roll")
         if roll is not None:
@@ -78,6 +82,12 @@ def status(
                 json.dumps(roll_to_dict(stored_roll)) if as_json else _roll_text(stored_roll)
             )
             return
+        if missing and why:
+            raise OperatorError(f"no node can run at this table: {missing}")
+    if missing:
+        report = stored_status(data_dir, table_dir, table, missing)
+        click.echo(json.dumps(report) if as_json else isolate_names(_stored_text(report, table)))
+        return
     is_current = table_dir == data_dir.current()
     if why:
         diagnosis = trio.run(query_node, data_dir.root, GetDiagnosis()) if is_current else None
@@ -160,17 +170,29 @@ def _member_text(member: Mapping[str, object]) -> str:
     return f"{member['name']} ({', '.join(notes)})" if notes else str(member["name"])
 
 
+def _first_lines(status: dict[str, Any], table: Table, members: Iterable[str]) -> list[str]:
+    root = status["state_root"]
+    return [
+        f"table   {status['table']} with {', '.join(members)}",
+        f"you     {status['me']}",
+        f"block   {status['height']}" + f", state root {root}" * bool(root),
+        f"rolls   {status['rolls']} settled{' since the game has moved' * bool(table.start)}",
+    ]
+
+
+def _stored_text(status: dict[str, Any], table: Table) -> str:
+    lines = _first_lines(status, table, (member["name"] for member in status["members"]))
+    return "\n".join([*lines, f"dice    {status['dice']}", *result_lines(status)])
+
+
 def _status_text(status: dict[str, Any], table: Table) -> str:
-    members, root = status["members"], status["state_root"]
+    members = status["members"]
     active = [member for member in members if not member["removed"]]
     validators = sum(member["votes"] for member in members)
     tolerance = fault_tolerance_text(len(active), faults_tolerated(validators), validators)
     chips = ", ".join(f"{name} {total:,}" for name, total in status["chips"].items())
     lines = [
-        f"table   {status['table']} with {', '.join(map(_member_text, members))}",
-        f"you     {status['me']}",
-        f"block   {status['height']}" + f", state root {root}" * bool(root),
-        f"rolls   {status['rolls']} settled{' since the game has moved' * bool(table.start)}",
+        *_first_lines(status, table, map(_member_text, members)),
         f"chips   {chips}; open bets included",
         f"dice    {status['dice']}",
         f"rules   {describe_params(params_of(table), rules_of(table))}",

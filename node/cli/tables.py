@@ -6,7 +6,9 @@ from collections.abc import Iterator, Sequence
 import click
 
 from node.cli.options import data_option, input_validation, select_table
+from node.cli.stored_status import STATUS_TEXTS
 from node.errors import printable_line
+from node.game.versions import release_of
 from node.results.result_store import ResultStore
 from node.results.stored_games import StoredGame, delete_table, list_games
 from node.results.summary import Status
@@ -17,11 +19,6 @@ from node.views.columns import isolate_names
 
 ID_CHARS = 12
 """Hexadecimal digits of an id in the list. Commands accept any unique prefix."""
-_STATUS_TEXTS = {
-    Status.OPEN: "unfinished",
-    Status.ROLL_PENDING: "roll pending",
-    Status.ENDED: "ended",
-}
 
 
 @click.command()
@@ -57,13 +54,20 @@ def _game_to_dict(game: StoredGame) -> dict[str, object]:
         "current": game.is_current,
         "status": _status_text(game),
         "files": _files_text(game),
+        "needs": _needed_program(game),
     }
 
 
 def _status_text(game: StoredGame) -> str:
     if game.is_superseded and (game.summary is None or game.summary.status == Status.OPEN):
         return "continued"
-    return "no result yet" if game.summary is None else _STATUS_TEXTS[game.summary.status]
+    if game.summary is None:
+        return "no result yet" if game.error is None else "unknown"
+    return STATUS_TEXTS[game.summary.status]
+
+
+def _needed_program(game: StoredGame) -> str | None:
+    return release_of(game.error.version) if isinstance(game.error, OtherVersionError) else None
 
 
 def _files_text(game: StoredGame) -> str:
@@ -84,7 +88,9 @@ def _lines(games: Sequence[StoredGame]) -> Iterator[str]:
         )
         for game in games:
             if game.group == group:
+                needs = _needed_program(game)
                 yield (
                     f"{'*' if game.is_current else ' '} {game.chain_id.hex()[:ID_CHARS]}  "
                     f"{format_date(game.time_ms)}  {_status_text(game):13}  {_files_text(game)}"
+                    + (f" (from {needs})" if needs else "")
                 )

@@ -859,6 +859,12 @@ def seats_root_of(leaf: bytes) -> bytes:
     return decode_as(leaf, _SessionLeaf).seats_root
 
 
+def next_roll_of(leaf: bytes) -> tuple[int, int]:
+    """Return a session leaf's serial and the number of its next roll; raises `DecodeError`."""
+    fields = decode_as(leaf, _SessionLeaf)
+    return fields.serial, fields.rolls + 1
+
+
 def parse_session(
     params: GameParams, rules: Mapping[int, GameRules], leaf: bytes, seats: Sequence[bytes]
 ) -> GameSession:

@@ -14,3 +14,15 @@ KNOWN_RULES = range(19, NEWEST_RULES + 1)
 
 Stored invites, lobbies, tables, results and proofs are accepted if they have one of these versions.
 """
+RELEASES = {3: "0.1.0", 9: "0.2.0", 12: "0.3.0", 15: "0.4.0", 18: "0.5.0", 19: "0.6.0"}
+"""The first release with each rules version. The versions in between were never released."""
+
+
+def release_of(version: int) -> str:
+    """Name the program that has a rules version, for a message such as "open it with …"."""
+    if version in RELEASES:
+        return f"BitCraps {RELEASES[version]}"
+    later = [release for rules, release in RELEASES.items() if rules > version]
+    if not later:
+        return "a newer version of BitCraps"
+    return f"the development version of BitCraps that made it, from before {later[0]}"

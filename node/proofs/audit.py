@@ -4,13 +4,15 @@ To audit a data directory, its game is re-executed from the first block (`node/p
 The last table's stored rolls, snapshot and votes are then compared with the result. The
 store's internal checksums are checked last, because they only detect disk corruption and prove
 nothing to a third party.
+
+If the program lacks the table's rules, `node/proofs/chain_evidence.py` replaces the re-execution.
 """
 
 import codecs
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, closing, contextmanager, nullcontext
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
 from pathlib import Path
 
 import msgspec
@@ -26,10 +28,12 @@ from consensus.crypto.signing import (
 )
 from consensus.encoding import DecodeError, decode_as
 from consensus.light_client import TrustedEpoch
-from consensus.protocol.effects import SnapshotLogged
+from consensus.protocol.effects import RollLogged, SnapshotLogged
 from consensus.protocol.messages import VoteKind, VotePayload
 from node.errors import OperatorError
-from node.proofs.lineage import NO_BLOCKS, GameStep, Lineage, ProvedMove
+from node.game.versions import KNOWN_RULES
+from node.proofs.chain_evidence import check_chain, roll_mismatch
+from node.proofs.lineage import NO_BLOCKS, FindTable, GameStep, Lineage, ProvedMove
 from node.proofs.replay import (
     MissingError,
     RefutedError,
@@ -38,13 +42,15 @@ from node.proofs.replay import (
     finality_of,
 )
 from node.proofs.verifier import BUNDLE_BYTES_MAX, VerifiedBundle, check_bundle
+from node.proofs.without_rules import PartlyCheckedError, missing_rules, reading_layout
 from node.replica.membership import offence_text
 from node.replica.state import encode_snapshot
 from node.storage.config import TableDir, find_table_dir
 from node.storage.files import exists
 from node.storage.journal import open_for_reading
 from node.storage.store import STORE_FILE, FinalBlock, Store
-from node.storage.table_file import Table, load_table
+from node.storage.store_copy import open_copy
+from node.storage.table_file import OtherVersionError, Table, load_table
 
 STANDARD_INPUT = Path("-")
 
@@ -98,6 +104,7 @@ def audit_file(path: Path, table_id: bytes | None) -> VerifiedBundle:
 
     Raises:
         RefutedError: The proof is invalid or belongs to another table.
+        PartlyCheckedError: See `check_bundle`.
         MissingError: The file is unreadable, truncated or not a proof.
     """
     try:
@@ -113,7 +120,11 @@ def audit_file(path: Path, table_id: bytes | None) -> VerifiedBundle:
         raise MissingError(
             f"{path} was saved as text, which damages a proof: write it with `bitcraps prove --out`"
         )
-    proof = check_bundle(data, verify)
+    try:
+        proof = check_bundle(data, verify)
+    except PartlyCheckedError as error:
+        _check_table_id(error.evidence.table, table_id)
+        raise
     _check_table_id(proof.table, table_id)
     return proof
 
@@ -134,26 +145,44 @@ def audit_data_dir(
 
     Raises:
         RefutedError: A block, roll, vote or snapshot is invalid. The message identifies it.
+        PartlyCheckedError: This program lacks the table's rules, and found no fault without them.
         MissingError: Data is missing or corrupt. The message identifies it.
     """
-    with _missing_on_error("the data directory"):
-        table_dir = find_table_dir(root, table_id)
-        table = load_table(table_dir.table)
-        _check_table_id(table, table_id)
-        store = open_for_reading(table_dir.root)
-    with closing(store):
+    with ExitStack() as resources:
+        with _missing_on_error("the data directory"):
+            table_dir = find_table_dir(root, table_id)
+            table = load_table(table_dir.table, needs_rules=False)
+            _check_table_id(table, table_id)
+            store = resources.enter_context(open_store_of(table_dir, table))
         if store.chain_id != table.chain_id:
             raise RefutedError(
                 f"the store belongs to table {store.chain_id.hex()}, which does not match the "
                 "table file"
             )
+        if missing := missing_rules(table.descriptor):
+            with reading_layout(table.descriptor.version), open_tables(table_dir) as find:
+                chain = chain_of_store(store)
+                evidence = check_chain(table, chain, find, verify, on_progress)
+                _check_newest(table, chain)
+                _check_votes(store, evidence.trusted, verify)
+            _check_store(store)
+            raise PartlyCheckedError(missing, evidence)
         audit = _Audit(store, table)
         with open_lineage(table_dir, table, store, audit.verify) as lineage:
             lineage.on_progress = on_progress
             result = audit.run(lineage)
-        with _missing_on_error("the store"):
-            store.check()
+        _check_store(store)
         return result
+
+
+def open_store_of(table_dir: TableDir, table: Table) -> AbstractContextManager[Store]:
+    """Open a table's store for reading. Raises `OperatorError`.
+
+    A store with unknown rules stays unchanged, because only its own release can use it.
+    """
+    if table.descriptor.version in KNOWN_RULES:
+        return closing(open_for_reading(table_dir.root))
+    return open_copy(table_dir.root)
 
 
 @contextmanager
@@ -166,6 +195,13 @@ def open_lineage(
         RefutedError: A move is invalid.
         MissingError: The files of a table are corrupt.
     """
+    with open_tables(table_dir) as find:
+        yield Lineage(table, chain_of_store(store), verify_signature, find)
+
+
+@contextmanager
+def open_tables(table_dir: TableDir) -> Iterator[FindTable]:
+    """Yield a function that opens the tables next to `table_dir`, until the block ends."""
     with ExitStack() as stores:
 
         def find(chain_id: bytes) -> tuple[Table, StoredChain] | None:
@@ -173,14 +209,14 @@ def open_lineage(
             if not exists(directory.table):
                 return None
             with _missing_on_error(f"the earlier table {chain_id.hex()}"):
-                earlier = load_table(directory.table)
+                earlier = load_table(directory.table, needs_rules=False)
                 _check_table_id(earlier, chain_id)
                 if not exists(directory.root / STORE_FILE):
                     return earlier, NO_BLOCKS
-                opened = stores.enter_context(closing(open_for_reading(directory.root)))
+                opened = stores.enter_context(open_store_of(directory, earlier))
             return earlier, chain_of_store(opened)
 
-        yield Lineage(table, chain_of_store(store), verify_signature, find)
+        yield find
 
 
 def chain_of_store(store: Store) -> StoredChain:
@@ -198,7 +234,11 @@ def chain_of_store(store: Store) -> StoredChain:
         with _missing_on_error(f"block {block_hash.hex()[:16]}…"):
             return store.block(block_hash)
 
-    return replace(chain, final=final, block=block)
+    def rolls() -> list[RollLogged]:
+        with _missing_on_error("the stored rolls"):
+            return [roll for roll in chain.rolls() if roll.height <= chain.newest]
+
+    return replace(chain, final=final, block=block, rolls=rolls)
 
 
 def _check_table_id(table: Table, table_id: bytes | None) -> None:
@@ -213,6 +253,8 @@ def _missing_on_error(item_name: str) -> Iterator[None]:
     """Convert a storage error to a `MissingError` that names the unreadable item."""
     try:
         yield
+    except OtherVersionError as error:
+        raise MissingError(str(error)) from None
     except OperatorError as error:
         raise MissingError(f"{item_name} cannot be read: {error}") from None
 
@@ -237,12 +279,9 @@ class _Audit:
             self._count(step)
             if isinstance(step, ReplayedBlock) and step.header.chain_id == self._table.chain_id:
                 self._check_block(step, snapshot)
-        if not height:
-            raise MissingError("the chain has no blocks yet, so there is nothing to verify")
-        if height > self._table.descriptor.start_height:
-            self._check_newest(lineage.chain)
+        _check_newest(self._table, lineage.chain)
         self._compare_rolls()
-        self._check_votes()
+        _check_votes(self._store, self._epochs, self.verify)
         return replace(self._result, moves=tuple(lineage.moves), dropped=lineage.dropped)
 
     def verify(self, key: PublicKey, message: bytes, signature: bytes, /) -> bool:
@@ -278,60 +317,64 @@ class _Audit:
                 f"block {height}: the stored snapshot differs from the state after this block"
             )
 
-    def _check_newest(self, chain: StoredChain) -> None:
-        """Check that the newest block has a finalization.
-
-        Each block contains its parent's hash, so all earlier blocks are then final too. The
-        certificates themselves were verified during re-execution.
-        """
-        newest = chain.newest
-        if finality_of(chain, newest) is None:
-            raise MissingError(
-                f"no stored certificate shows that block {newest} is final; run the node "
-                "briefly and try again"
-            )
-
     def _compare_rolls(self) -> None:
-        stored = {}
         with _missing_on_error("the stored rolls"):
-            for roll in self._store.rolls():
-                stored[roll.session, roll.number] = (roll.height, roll.proof)
-        for (session, number), stored_roll in stored.items():
-            if self._rolls.get((session, number)) != stored_roll:
-                raise RefutedError(
-                    f"block {stored_roll[0]}: the stored proof of roll {number} of session "
-                    f"{session} does not match the chain"
-                )
+            stored = [*self._store.rolls()]
+        for roll in stored:
+            if self._rolls.get((roll.session, roll.number)) != (roll.height, roll.proof):
+                raise roll_mismatch(roll)
         if len(stored) < len(self._rolls):
             raise MissingError(f"{len(self._rolls) - len(stored)} stored rolls are missing")
 
-    def _check_votes(self) -> None:
-        """Check that the node's stored votes are validly signed and do not conflict."""
-        with _missing_on_error("the stored votes"):
-            votes = self._store.load().votes
-        kinds_by_view: dict[tuple[int, int], set[int]] = {}
-        for vote in votes:
-            vote_label = f"the node's stored vote for view {vote.view} of epoch {vote.epoch}"
-            trusted = self._epochs.get(vote.epoch)
-            if trusted is None:
-                continue  # The newest block is a seal, and this vote is for the next epoch.
-            try:
-                envelope = parse_envelope(vote.envelope)
-                payload = decode_as(envelope.payload, VotePayload)
-            except DecodeError as error:
-                raise RefutedError(f"{vote_label} is malformed: {error}") from None
-            signer = trusted.validators.index_of_kid.get(envelope.kid)
-            fields = (vote.kind, vote.epoch, vote.view, vote.digest)
-            if signer is None or payload != VotePayload(*fields):
-                raise RefutedError(
-                    f"{vote_label} has an unknown signer or does not match its signed payload"
-                )
-            key = trusted.validators.keys[signer]
-            if not verify_envelope(self.verify, key, Domain.VOTE, self._table.chain_id, envelope):
-                raise RefutedError(f"{vote_label} has an invalid signature")
-            kinds_by_view.setdefault((vote.epoch, vote.view), set()).add(vote.kind)
-        for (epoch, view), kinds in kinds_by_view.items():
-            if {VoteKind.NULLIFY, VoteKind.FINALIZE} <= kinds:
-                raise RefutedError(
-                    f"the node stored conflicting votes for view {view} of epoch {epoch}"
-                )
+
+def _check_newest(table: Table, chain: StoredChain) -> None:
+    """Check that the game has a block, and that the newest one has a finalization.
+
+    Each block contains its parent's hash, so all earlier blocks are then final too. The
+    certificates themselves were verified with the blocks.
+    """
+    newest, start = chain.newest, table.descriptor.start_height
+    if not (newest or start):
+        raise MissingError("the chain has no blocks yet, so there is nothing to verify")
+    if newest > start and finality_of(chain, newest) is None:
+        raise MissingError(
+            f"no stored certificate shows that block {newest} is final; run the node "
+            "briefly and try again"
+        )
+
+
+def _check_store(store: Store) -> None:
+    with _missing_on_error("the store"):
+        store.check()
+
+
+def _check_votes(store: Store, epochs: Mapping[int, TrustedEpoch], verify: Verify) -> None:
+    """Check that the node's stored votes are validly signed and do not conflict."""
+    with _missing_on_error("the stored votes"):
+        votes = store.load().votes
+    kinds_by_view: dict[tuple[int, int], set[int]] = {}
+    for vote in votes:
+        vote_label = f"the node's stored vote for view {vote.view} of epoch {vote.epoch}"
+        trusted = epochs.get(vote.epoch)
+        if trusted is None:
+            continue  # The newest block is a seal, and this vote is for the next epoch.
+        try:
+            envelope = parse_envelope(vote.envelope)
+            payload = decode_as(envelope.payload, VotePayload)
+        except DecodeError as error:
+            raise RefutedError(f"{vote_label} is malformed: {error}") from None
+        signer = trusted.validators.index_of_kid.get(envelope.kid)
+        fields = (vote.kind, vote.epoch, vote.view, vote.digest)
+        if signer is None or payload != VotePayload(*fields):
+            raise RefutedError(
+                f"{vote_label} has an unknown signer or does not match its signed payload"
+            )
+        key = trusted.validators.keys[signer]
+        if not verify_envelope(verify, key, Domain.VOTE, trusted.chain_id, envelope):
+            raise RefutedError(f"{vote_label} has an invalid signature")
+        kinds_by_view.setdefault((vote.epoch, vote.view), set()).add(vote.kind)
+    for (epoch, view), kinds in kinds_by_view.items():
+        if {VoteKind.NULLIFY, VoteKind.FINALIZE} <= kinds:
+            raise RefutedError(
+                f"the node stored conflicting votes for view {view} of epoch {epoch}"
+            )

@@ -5,12 +5,12 @@ final. This module does no I/O, apart from logging a bug.
 """
 
 import logging
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Annotated
 
 import msgspec
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from consensus.beacon.state import PENDING_ROLLS_MAX
 from consensus.crypto.signing import Verify
@@ -57,8 +57,8 @@ class CheckpointProof(Record, frozen=True):
     settlements: Annotated[tuple[bytes, ...], msgspec.Meta(max_length=PENDING_ROLLS_MAX)] = ()
 
 
-class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
-    """A verified `CheckpointProof`.
+class SignedCheckpoint(msgspec.Struct, frozen=True, kw_only=True):
+    """A `CheckpointProof` whose signatures are verified.
 
     Attributes:
         proof: The proof, with only its valid settlements.
@@ -66,8 +66,8 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
         seals: The hash of the last block of each completed epoch.
         view: The block's view, or 0 at the start of an epoch.
         block: The block's hash.
-        state: The state after the block.
-        settled: `state` after the settlements, as `settle_rolls` returns it.
+        position: The position of the state after the block.
+        is_sole: The last epoch has only one validator.
     """
 
     proof: CheckpointProof
@@ -75,6 +75,51 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     seals: tuple[bytes, ...]
     view: int
     block: bytes
+    position: BlockPosition
+    is_sole: bool
+
+    @staticmethod
+    def of(
+        proof: CheckpointProof, epochs: Sequence[TrustedEpoch], position: BlockPosition
+    ) -> SignedCheckpoint:
+        """Describe a proof, given its verified epochs."""
+        return SignedCheckpoint(
+            proof=proof,
+            chain_id=epochs[0].chain_id,
+            seals=tuple(epoch.hash for epoch in epochs[1:]),
+            view=decode_as(proof.header, Header).view if proof.header else 0,
+            block=block_hash(proof.header) if proof.header else epochs[-1].hash,
+            position=position,
+            is_sole=epochs[-1].validators.n == 1,
+        )
+
+    def is_after(self, header: bytes) -> bool:
+        """Return True if a block has a lower view. With a finalization, it is then an ancestor."""
+        block = decode_as(header, Header)
+        return (block.epoch, block.view) < (len(self.seals), self.view)
+
+    def continued(self, draft: Descriptor, names: Sequence[str], start: bytes) -> Descriptor:
+        """Return `draft` with the fields that tie it to this block.
+
+        `names` is the value of `Origin.validators`, and `start` is that of `Descriptor.start`.
+        """
+        earlier = self.proof.descriptor
+        origin = Origin(self.chain_id, self.position.height, self.block, tuple(names))
+        return replace(
+            draft, version=earlier.version, group=earlier.group, keeps_stacks=earlier.keeps_stacks,
+            people=earlier.people, continues=earlier.continues or self.chain_id,
+            origins=(*earlier.origins, origin)[-ORIGINS_MAX:], start=start,
+        )  # fmt: skip
+
+
+class Checkpoint(SignedCheckpoint, frozen=True, kw_only=True):
+    """A verified `CheckpointProof`.
+
+    Attributes:
+        state: The state after the block.
+        settled: `state` after the settlements, as `settle_rolls` returns it.
+    """
+
     state: ChainState
     settled: ChainState
 
@@ -82,11 +127,6 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
     def id(self) -> bytes:
         """A hash that is equal for checkpoints of one block with the same rolls still pending."""
         return digest("checkpoint", encode((self.block, tuple(self.settled.closed))))
-
-    def is_after(self, header: bytes) -> bool:
-        """Return True if a block has a lower view. With a finalization, it is then an ancestor."""
-        block = decode_as(header, Header)
-        return (block.epoch, block.view) < (len(self.seals), self.view)
 
     def with_settlements(self, items: Iterable[bytes]) -> Checkpoint:
         """Return the checkpoint with those of `items` added that settle a pending roll."""
@@ -113,7 +153,7 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
         Raises:
             RefutedError: The founders or the rules of `draft` do not allow that.
         """
-        earlier, membership = self.proof.descriptor, self.state.membership
+        membership = self.state.membership
         with _refuting():
             params = decode_params(draft.params)
             kept = replace(self.state.game.params, barred=params.barred, hall=params.hall)
@@ -122,13 +162,7 @@ class Checkpoint(msgspec.Struct, frozen=True, kw_only=True):
                 raise RefutedError(start)
             snapshot = encode_snapshot(start)
         names = sorted(membership.members[slot].nickname for slot in membership.validator_slots)
-        origin = Origin(self.chain_id, self.state.height, self.block, tuple(names[:MEMBERS_MAX]))
-        descriptor = replace(
-            draft, group=earlier.group, keeps_stacks=earlier.keeps_stacks, people=earlier.people,
-            continues=earlier.continues or self.chain_id,
-            origins=(*earlier.origins, origin)[-ORIGINS_MAX:], start=start_hash(snapshot),
-        )  # fmt: skip
-        return descriptor, start
+        return self.continued(draft, names[:MEMBERS_MAX], start_hash(snapshot)), start
 
     def complete(self, table: Table) -> Table:
         """Return `table` with its start and this proof of it.
@@ -179,20 +213,33 @@ def verify_checkpoint(data: bytes, verify: Verify) -> Checkpoint:
         proof = decode_as(data, CheckpointProof)
         descriptor = proof.descriptor
         table = Table(descriptor, proof.accepts, ((),) * len(descriptor.members))
-        epochs = prove_epochs(table, proof.epochs, verify)
+        epochs, header = certified_header(proof, verify)
         context = ChainContext(table.chain_id, read_table_params(descriptor)[0], verify)
-        if proof.header:
-            header = _notarized_header(proof, epochs[-1], verify)
-            state = certified_state(proof.snapshot, context, header, epochs[-1])
-        elif proof.epochs:
-            change = decode_as(proof.epochs[-1], EpochChange)
-            header = decode_as(change.seal(epochs[-2]).header, Header)
-            state = certified_state(
-                proof.snapshot, context, header, epochs[-2], change.validator_keys
-            )
-        else:
+        if header is None:
             state = signed_start(proof.snapshot, context, table)
+        elif proof.header:
+            state = certified_state(proof.snapshot, context, header, epochs[-1])
+        else:
+            next_keys = epochs[-1].validators.keys
+            state = certified_state(proof.snapshot, context, header, epochs[-2], next_keys)
         return _checkpoint(proof, epochs, state)
+
+
+def certified_header(
+    proof: CheckpointProof, verify: Verify
+) -> tuple[list[TrustedEpoch], Header | None]:
+    """Verify a checkpoint's signatures. Return its epochs, and the header over its snapshot.
+
+    The header is None at the start of the table. Raises the errors of `prove_epochs`.
+    """
+    table = Table(proof.descriptor, proof.accepts, ((),) * len(proof.descriptor.members))
+    epochs = prove_epochs(table, proof.epochs, verify)
+    if proof.header:
+        return epochs, _notarized_header(proof, epochs[-1], verify)
+    if not proof.epochs:
+        return epochs, None
+    seal = decode_as(proof.epochs[-1], EpochChange).seal(epochs[-2])
+    return epochs, decode_as(seal.header, Header)
 
 
 def _notarized_header(proof: CheckpointProof, epoch: TrustedEpoch, verify: Verify) -> Header:
@@ -209,15 +256,8 @@ def _notarized_header(proof: CheckpointProof, epoch: TrustedEpoch, verify: Verif
 def _checkpoint(
     proof: CheckpointProof, epochs: list[TrustedEpoch], state: ChainState
 ) -> Checkpoint:
-    return Checkpoint(
-        proof=proof,
-        chain_id=epochs[0].chain_id,
-        seals=tuple(epoch.hash for epoch in epochs[1:]),
-        view=decode_as(proof.header, Header).view if proof.header else 0,
-        block=block_hash(proof.header) if proof.header else epochs[-1].hash,
-        state=state,
-        settled=state,
-    ).with_settlements(())
+    signed = asdict(SignedCheckpoint.of(proof, epochs, state.position))
+    return Checkpoint(**signed, state=state, settled=state).with_settlements(())
 
 
 @contextmanager

@@ -16,7 +16,7 @@ from consensus.crypto.signing import Verify
 from consensus.encoding import decode_as
 from consensus.light_client import FinalHeader
 from consensus.protocol.messages import BlockFlag, Header
-from node.proofs.checkpoint import Checkpoint, verify_checkpoint
+from node.proofs.checkpoint import Checkpoint, SignedCheckpoint, verify_checkpoint
 from node.proofs.replay import (
     MissingError,
     RefutedError,
@@ -33,11 +33,21 @@ from node.storage.table_file import Table
 NO_BLOCKS = StoredChain(newest=0, final=lambda _height: None, block=lambda _hash: None, seals={})
 
 
-class ProvedMove(msgspec.Struct, frozen=True):
+FindTable: TypeAlias = Callable[[bytes], tuple[Table, StoredChain] | None]
+"""Returns the table with an id and its chain, or None if it is not stored."""
+
+
+class SignedMove(msgspec.Struct, frozen=True):
+    """A move from a certified block to the table of `descriptor`."""
+
+    checkpoint: SignedCheckpoint
+    descriptor: Descriptor
+
+
+class ProvedMove(SignedMove, frozen=True):
     """A verified move to the table of `descriptor`. `state` is its start, with the move's rolls."""
 
     checkpoint: Checkpoint
-    descriptor: Descriptor
     state: ChainState
 
     @property
@@ -63,7 +73,7 @@ def verify_move(descriptor: Descriptor, data: bytes, verify: Verify) -> ProvedMo
     return ProvedMove(checkpoint, descriptor, state)
 
 
-def carried_chain(chain: StoredChain, checkpoint: Checkpoint) -> tuple[StoredChain, int]:
+def carried_chain(chain: StoredChain, checkpoint: SignedCheckpoint) -> tuple[StoredChain, int]:
     """Return the stored blocks that lead to a checkpoint, and the height of the last final one.
 
     The last blocks may be only notarized. If one is missing, the chain ends before the checkpoint.
@@ -71,7 +81,7 @@ def carried_chain(chain: StoredChain, checkpoint: Checkpoint) -> tuple[StoredCha
     proof, wanted, tail = checkpoint.proof, checkpoint.block, tuple[bytes, ...]()
     if proof.header and (header := decode_as(proof.header, Header)).flags == BlockFlag.TAIL:
         wanted, tail = header.receipts_root, (proof.header,)
-    height = newest = checkpoint.state.height
+    height = newest = checkpoint.position.height
     notarized: dict[int, FinalBlock] = {}
     while height > proof.descriptor.start_height:
         if (known := chain.final(height)) is not None and known.hash == wanted:
@@ -85,15 +95,55 @@ def carried_chain(chain: StoredChain, checkpoint: Checkpoint) -> tuple[StoredCha
     def final(at: int) -> FinalBlock | None:
         return notarized.get(at) or chain.final(at) if at <= newest else None
 
-    last = final(checkpoint.state.height) if proof.header else None
+    last = final(checkpoint.position.height) if proof.header else None
     carried = None if last is None else FinalHeader(last.header, tail, proof.certificate)
     return replace(chain, newest=newest, final=final, carried=carried), height
 
 
-def _last_before(checkpoint: Checkpoint, chain: StoredChain, height: int) -> int:
+def _last_before(checkpoint: SignedCheckpoint, chain: StoredChain, height: int) -> int:
     while (block := chain.final(height)) and not checkpoint.is_after(block.header):
         height -= 1
     return height
+
+
+class EarlierTable(msgspec.Struct, frozen=True):
+    """A stored table from which a game has moved.
+
+    Attributes:
+        chain: The blocks that the move has carried on. See `carried_chain`.
+        final_height: The height of the last of them that was final at this table.
+        dropped: The number of stored final blocks that the move has not carried on.
+    """
+
+    table: Table
+    chain: StoredChain
+    final_height: int
+    dropped: int
+
+    @property
+    def block_count(self) -> int:
+        """The length of `chain`. A replay stops there, because a last seal need not be final."""
+        return max(0, self.chain.newest - self.table.descriptor.start_height)
+
+
+def earlier_tables[Move: SignedMove](
+    table: Table,
+    check: Callable[[Descriptor, bytes, Verify], Move],
+    verify: Verify,
+    find: FindTable,
+) -> Iterator[tuple[Move, EarlierTable | None]]:
+    """Yield the moves to `table`, newest first, each with the table that it has left.
+
+    `check` verifies a move. The last table is None if it is not stored.
+    """
+    while table.descriptor.continues:
+        move = check(table.descriptor, table.checkpoint, verify)
+        if (found := find(move.checkpoint.chain_id)) is None:
+            yield move, None
+            return
+        table, stored = found
+        carried, height = carried_chain(stored, move.checkpoint)
+        yield move, EarlierTable(table, carried, height, max(0, stored.newest - height))
 
 
 class Lineage:
@@ -112,7 +162,7 @@ class Lineage:
         table: Table,
         chain: StoredChain,
         verify: Verify,
-        find: Callable[[bytes], tuple[Table, StoredChain] | None] = lambda _chain_id: None,
+        find: FindTable = lambda _chain_id: None,
     ) -> None:
         """Verify the moves to `table`. `find` returns the table with an id, if it is stored.
 
@@ -124,16 +174,12 @@ class Lineage:
         self.moves: list[ProvedMove] = []
         self.dropped: dict[int, int] = {}
         self.on_progress: Callable[[int, int], None] = lambda _height, _newest: None
-        self._earlier: dict[bytes, tuple[Table, StoredChain]] = {}
-        while table.descriptor.continues:
-            move = verify_move(table.descriptor, table.checkpoint, verify)
+        self._earlier: dict[bytes, EarlierTable] = {}
+        for move, earlier in earlier_tables(table, verify_move, verify, find):
             self.moves.insert(0, move)
-            if (found := find(move.checkpoint.chain_id)) is None:
-                break
-            table, stored = found
-            carried, final_height = carried_chain(stored, move.checkpoint)
-            self.dropped[move.state.height] = max(0, stored.newest - final_height)
-            self._earlier[table.chain_id] = table, carried
+            if earlier is not None:
+                self.dropped[move.state.height] = earlier.dropped
+                self._earlier[earlier.table.chain_id] = earlier
 
     @property
     def newest(self) -> int:
@@ -142,7 +188,8 @@ class Lineage:
 
     def chain_of(self, block: ReplayedBlock) -> StoredChain:
         """Return the chain that has a replayed block."""
-        return self._earlier.get(block.header.chain_id, (self.table, self.chain))[1]
+        earlier = self._earlier.get(block.header.chain_id)
+        return self.chain if earlier is None else earlier.chain
 
     def replay(self) -> Iterator[GameStep]:
         """Yield the moves and the blocks in order. Raises the errors of the function `replay`.
@@ -150,12 +197,10 @@ class Lineage:
         From the first block that an earlier table lacks, the heights up to its move are skipped.
         """
         for move in self.moves:
-            if move.checkpoint.chain_id in self._earlier:
-                table, chain = self._earlier[move.checkpoint.chain_id]
-                # Stop at the last block. If it is a seal, it need not be final.
-                count = max(0, chain.newest - table.descriptor.start_height)
+            if earlier := self._earlier.get(move.checkpoint.chain_id):
                 with suppress(MissingError):
-                    yield from islice(self._replay(table, chain), count)
+                    blocks = self._replay(earlier.table, earlier.chain)
+                    yield from islice(blocks, earlier.block_count)
             yield move
         yield from self._replay(self.table, self.chain)
 

@@ -7,12 +7,13 @@ A receipt is the agreed result of one operation, including a refusal.
 import re
 from collections.abc import Iterator, Mapping
 from itertools import count
-from typing import Annotated
+from typing import Annotated, Any
 
 import msgspec
+from msgspec.structs import asdict
 
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
-from consensus.encoding import Record, Uint, decode_as
+from consensus.encoding import Bytes32, Record, Uint, decode_as, encode
 from consensus.light_client import FinalHeader
 from consensus.protocol.messages import Body, Header
 from node.errors import OperatorError
@@ -33,9 +34,9 @@ from node.proofs.replay import RefutedError
 from node.replica.epoch_change import Leaf, MemberLeaves
 from node.replica.genesis import Descriptor, MemberKeys
 from node.replica.membership import (
+    NAME_BYTES_MAX,
     Admit,
     EndGame,
-    Member,
     OpenHall,
     Remove,
     RemoveGuests,
@@ -104,7 +105,21 @@ def find_operation(body: Body, result: BlockResult, index: int) -> ExecutedOpera
     return operations[index]
 
 
-class ProvedReceipt(msgspec.Struct, frozen=True, kw_only=True):
+class MemberName(Record, frozen=True, forbid_unknown_fields=False):
+    """The first fields of a `Member`, which are the same in every rules version."""
+
+    identity: Bytes32
+    nickname: Annotated[str, msgspec.Meta(min_length=1, max_length=NAME_BYTES_MAX)]
+
+
+class _AnyAction(Record, frozen=True):
+    """An `ActionBody` of any rules version."""
+
+    seq: Uint
+    operations: tuple[Any, ...]
+
+
+class SignedReceipt(msgspec.Struct, frozen=True, kw_only=True):
     """A receipt whose inclusion in a final block has been verified.
 
     `index` is the position of its operation within the block.
@@ -115,13 +130,29 @@ class ProvedReceipt(msgspec.Struct, frozen=True, kw_only=True):
     index: int
     player: int
     seq: int
-    operation: AnyOperation
     receipt: Receipt
+
+
+class ProvedReceipt(SignedReceipt, frozen=True, kw_only=True):
+    """A verified receipt with its operation, whose layout depends on the rules."""
+
+    operation: AnyOperation
 
 
 def read_receipt(
     part: OperationPart, header: Header, identity: PublicKey, verify: Verify
 ) -> ProvedReceipt:
+    """Like `check_receipt`, but also decode the operation."""
+    signed = check_receipt(part, header, identity, verify)
+    body = decode_as(parse_envelope(part.action.content[1:]).payload, _AnyAction)
+    # The action's other operations may be of a kind that only its own rules can decode.
+    (operation,) = decode_as(encode([body.operations[part.position]]), tuple[AnyOperation])
+    return ProvedReceipt(**asdict(signed), operation=operation)
+
+
+def check_receipt(
+    part: OperationPart, header: Header, identity: PublicKey, verify: Verify
+) -> SignedReceipt:
     """Verify that a block contains an operation, and return the receipt.
 
     Args:
@@ -142,7 +173,7 @@ def read_receipt(
     envelope = parse_envelope(action.content[1:])
     if not verify_envelope(verify, identity, Domain.ACTION, header.chain_id, envelope):
         raise RefutedError("the action was not signed by the player")
-    body = decode_as(envelope.payload, ActionBody)
+    body = decode_as(envelope.payload, _AnyAction)
     leaf = decode_as(part.receipt.content, ActionReceipts)
     offset = position - leaf.start
     is_same_action = (leaf.player, leaf.seq) == (part.player, body.seq)
@@ -152,13 +183,12 @@ def read_receipt(
         or position >= len(body.operations)
     ):
         raise RefutedError("the receipt belongs to another action")
-    return ProvedReceipt(
+    return SignedReceipt(
         height=header.height,
         time_ms=header.time_ms,
         index=leaf.index + offset,
         player=part.player,
         seq=body.seq,
-        operation=body.operations[position],
         receipt=leaf.receipts[offset],
     )
 
@@ -183,7 +213,7 @@ def names_in(descriptor: Descriptor, part: OperationPart) -> dict[int, str]:
     """Return the names of the `listed_members` and of the members in a proof, by slot."""
     names = {slot: member.nickname for slot, member in enumerate(listed_members(descriptor))}
     for leaf in part.identity[0].leaves if part.identity else ():
-        names[leaf.index] = decode_as(leaf.content, Member).nickname
+        names[leaf.index] = decode_as(leaf.content, MemberName).nickname
     return names
 
 

@@ -20,7 +20,7 @@ from consensus.light_client import (
     trust_genesis,
     trust_next,
 )
-from consensus.protocol.effects import SealLogged
+from consensus.protocol.effects import RollLogged, SealLogged
 from consensus.protocol.messages import (
     BODY_BYTES_MAX,
     BlockFlag,
@@ -34,6 +34,7 @@ from consensus.simplex.chain import genesis, parse_block
 from node.game.params import GameParams, decode_params
 from node.game.registry import load_games, validate_params
 from node.game.rules import GameRules
+from node.game.versions import KNOWN_RULES, release_of
 from node.replica.epoch_change import EpochChange, verify_epoch_change
 from node.replica.execution import Execution
 from node.replica.genesis import Descriptor
@@ -60,6 +61,8 @@ class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
         block: Given a block's hash, returns a tuple that starts with its header and body, or None.
         seals: The certificate that finalized each epoch's last block, by epoch number.
         carried: If another table continues from block `newest`, the proof that it is notarized.
+        changes: The encoded `EpochChange` that ended each epoch, by epoch number.
+        rolls: Returns the stored rolls in block order.
     """
 
     newest: int
@@ -67,6 +70,8 @@ class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
     block: Callable[[bytes], tuple[bytes, ...] | None]
     seals: Mapping[int, bytes]
     carried: FinalHeader | None = None
+    changes: Mapping[int, bytes] = {}
+    rolls: Callable[[], Iterable[RollLogged]] = tuple
 
     @classmethod
     def of(cls, store: Store, seals: Iterable[SealLogged]) -> StoredChain:
@@ -74,17 +79,27 @@ class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
 
         `seals` are the stored finality proofs of each epoch's last block.
         """
-        proofs = {seal.epoch: seal.certificate for seal in seals}
-        return cls(newest=store.final_height(), final=store.final, block=store.block, seals=proofs)
+        by_epoch = {seal.epoch: seal for seal in seals}
+        return cls(
+            newest=store.final_height(), final=store.final, block=store.block,
+            seals={epoch: seal.certificate for epoch, seal in by_epoch.items()},
+            changes={epoch: seal.step for epoch, seal in by_epoch.items()},
+            rolls=lambda: store.rolls_above(0),
+        )  # fmt: skip
 
 
-class ReplayedBlock(msgspec.Struct, frozen=True, kw_only=True):
-    """A re-executed block, with its epoch and the chain state before and after it."""
+class CertifiedBlock(msgspec.Struct, frozen=True, kw_only=True):
+    """A block whose place in the chain and whose certificates are verified, with its epoch."""
 
     trusted: TrustedEpoch
     final: FinalBlock
     header: Header
     body: Body
+
+
+class ReplayedBlock(CertifiedBlock, frozen=True, kw_only=True):
+    """A re-executed block, with the chain state before and after it."""
+
     before: ChainState
     state: ChainState
 
@@ -96,6 +111,11 @@ def read_table_params(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, 
         MissingError: This version cannot read them.
         RefutedError: The parameters are invalid.
     """
+    if (version := descriptor.version) not in KNOWN_RULES:
+        raise MissingError(
+            f"this version of BitCraps lacks the table's rules (version {version}, from "
+            f"{release_of(version)})"
+        )
     try:
         params = decode_params(descriptor.params)
     except DecodeError as error:
@@ -154,26 +174,61 @@ def replay(context: ChainContext, state: ChainState, chain: StoredChain) -> Iter
     execution = Execution(
         context, genesis(context.chain_id).hash, state, mempool, lambda _state: ()
     )
-    parent: tuple[BlockHash, Header | None] = (execution.base, None)
-    for height in range(state.height + 1, chain.newest + 1):
-        block = _replay_block(trusted, execution, parent, chain, height)
-        yield block
-        parent = (BlockHash(Digest(block.final.hash)), block.header)
-        if block.header.flags == BlockFlag.SEAL:
-            trusted = _next_epoch(trusted, block, chain, context)
-            opened = open_epoch(block.state, parent[0])
-            execution = Execution(context, parent[0], opened, mempool, lambda _state: ())
-            parent = (parent[0], None)
+
+    def next_keys(_seal: CertifiedBlock) -> Sequence[bytes]:
+        return execution.final.membership.validators(context.chain_id).keys
+
+    for block in certified_blocks(trusted, state.time_ms, chain, context.verify, next_keys):
+        if execution.final.is_sealed:
+            opened = open_epoch(execution.final, block.trusted.hash)
+            execution = Execution(context, block.trusted.hash, opened, mempool, lambda _state: ())
+        before, hash_ = execution.final, BlockHash(Digest(block.final.hash))
+        if (failure := execution.execute(hash_, block.header, block.body)) is not None:
+            raise RefutedError(f"block {block.header.height}: on re-execution, {failure}")
+        execution.finalize(hash_)
+        execution.pop_finalized()
+        yield ReplayedBlock(
+            trusted=block.trusted, final=block.final, header=block.header, body=block.body,
+            before=before, state=execution.final,
+        )  # fmt: skip
 
 
-def _replay_block(
+def certified_blocks(
     trusted: TrustedEpoch,
-    execution: Execution,
+    time_ms: int,
+    chain: StoredChain,
+    verify: Verify,
+    next_keys: Callable[[CertifiedBlock], Sequence[bytes]],
+) -> Iterator[CertifiedBlock]:
+    """Yield the blocks of a chain after every check of `replay` that needs no execution.
+
+    Args:
+        trusted: The epoch at whose start to begin.
+        time_ms: The block time at that start.
+        chain: The stored blocks.
+        verify: The signature verification function.
+        next_keys: Returns the verified keys of the validators after an epoch's last block. It is
+            called after that block was yielded.
+    """
+    parent: tuple[BlockHash, Header | None] = (trusted.hash, None)
+    for height in range(trusted.height + 1, chain.newest + 1):
+        block = _certified_block(trusted, parent, chain, height, verify)
+        if block.header.time_ms <= time_ms:
+            raise RefutedError(f"block {height}: its time is not after its parent's")
+        yield block
+        parent, time_ms = (BlockHash(Digest(block.final.hash)), block.header), block.header.time_ms
+        if block.header.flags == BlockFlag.SEAL:
+            trusted, parent = _next_epoch(block, chain, verify, next_keys), (parent[0], None)
+
+
+def _certified_block(
+    trusted: TrustedEpoch,
     parent: tuple[BlockHash, Header | None],
     chain: StoredChain,
     height: int,
-) -> ReplayedBlock:
-    stored, verify = chain.final(height), execution.context.verify
+    verify: Verify,
+) -> CertifiedBlock:
+    stored = chain.final(height)
     if stored is None:
         raise MissingError(f"block {height} is missing")
     try:
@@ -189,9 +244,6 @@ def _replay_block(
         raise RefutedError(f"block {height}: its header has height {header.height}")
     if problem := check_ancestry(trusted, parent, header, body, verify):
         raise RefutedError(f"block {height}: {problem}")
-    before = execution.final
-    if header.time_ms <= before.time_ms:
-        raise RefutedError(f"block {height}: its time is not after its parent's")
     size = sum(len(item) for items in (body.system, body.actions) for item in items)
     if size > BODY_BYTES_MAX:
         raise RefutedError(
@@ -207,35 +259,25 @@ def _replay_block(
         )
     ):
         raise RefutedError(f"block {height}: {problem}")
-    failure = execution.execute(block.hash, header, body)
-    if failure is not None:
-        raise RefutedError(f"block {height}: on re-execution, {failure}")
-    execution.finalize(block.hash)
-    execution.pop_finalized()
-    return ReplayedBlock(
-        trusted=trusted,
-        final=stored,
-        header=header,
-        body=body,
-        before=before,
-        state=execution.final,
-    )
+    return CertifiedBlock(trusted=trusted, final=stored, header=header, body=body)
 
 
 def _next_epoch(
-    trusted: TrustedEpoch, seal: ReplayedBlock, chain: StoredChain, context: ChainContext
+    seal: CertifiedBlock,
+    chain: StoredChain,
+    verify: Verify,
+    next_keys: Callable[[CertifiedBlock], Sequence[bytes]],
 ) -> TrustedEpoch:
     """Verify that an epoch's last block is final, and return the epoch that follows it."""
-    height = seal.header.height
+    trusted, height = seal.trusted, seal.header.height
     proof = finality_of(chain, height)
     if proof is None:
         raise MissingError(
             f"block {height} seals epoch {trusted.epoch}, but its certificate is missing"
         )
-    if isinstance(problem := check_final(trusted, proof, context.verify), str):
+    if isinstance(problem := check_final(trusted, proof, verify), str):
         raise RefutedError(f"the seal at block {height}: {problem}")
-    keys = seal.state.membership.validators(context.chain_id).keys
-    next_epoch = trust_next(trusted, seal.final.header, keys)
+    next_epoch = trust_next(trusted, seal.final.header, next_keys(seal))
     if isinstance(next_epoch, str):
         raise RefutedError(f"the validator set after block {height}: {next_epoch}")
     return next_epoch

@@ -66,10 +66,18 @@ def are_keys_proven(
     keys: BoundKeys, proof: bytes, identity: bytes, chain_id: bytes, verify: Verify
 ) -> bool:
     """Return True if `identity` may register `keys`. `proof` is a result of `prove_key`."""
+    return is_key_proven(keys, proof, identity, chain_id, verify) and keys.belong_to(
+        identity, verify
+    )
+
+
+def is_key_proven(
+    keys: BoundKeys, proof: bytes, identity: bytes, chain_id: bytes, verify: Verify
+) -> bool:
+    """Like `are_keys_proven`, but without the binding."""
     key = PublicKey(keys.consensus_key)
     return (
         len(proof) == SIGNATURE_BYTES
         and is_acceptable_key(key)
         and verify(key, key_proof_bytes(key, identity, chain_id), proof)
-        and keys.belong_to(identity, verify)
     )

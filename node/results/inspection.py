@@ -27,6 +27,7 @@ from node.replica.mempool import Mempool
 from node.replica.replica import Replica
 from node.replica.state import ChainContext
 from node.results.summary import Result, result_at
+from node.results.without_rules import dice_of, stored_rolls, why_not_executable
 from node.runtime.runtime import replica_setup
 from node.runtime.saved_statistics import recompute_roll
 from node.storage.config import TableDir
@@ -206,12 +207,16 @@ def find_roll(table_dir: TableDir, number: int, session: int | None) -> SettledR
     Raises:
         OperatorError: There is no such roll. The message names the latest roll.
     """
-    table, latest = load_table(table_dir.table), None
-    for record in _candidate_rolls(table_dir, table, number, session):
+    table, latest = load_table(table_dir.table, needs_rules=False), None
+    if why_not_executable(table):
+        rules, records = dice_of(table), iter(stored_rolls(table_dir, table))
+    else:
+        rules, records = rules_of(table), _candidate_rolls(table_dir, table, number, session)
+    for record in records:
         latest = latest or record
         serial = latest.session if session is None else session
         if (record.session, record.number) == (serial, number):
-            return _settled_roll(record, rules_of(table))
+            return _settled_roll(record, rules)
     if latest is None and not table.descriptor.continues:
         raise OperatorError("no rolls have been settled yet", ErrorCode.NOT_FOUND)
     if latest is None or (session in {None, latest.session} and 0 < number < latest.number):

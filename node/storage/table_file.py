@@ -19,13 +19,19 @@ from consensus.crypto.signing import (
     verify,
     verify_envelope,
 )
-from consensus.encoding import Bytes32, DecodeError, Digest, Record, decode, decode_as, encode
+from consensus.encoding import Bytes32, DecodeError, Digest, Record, decode_as, encode
 from consensus.protocol.validators import Validators
 from node.errors import OperatorError
 from node.game.params import GameParams, decode_params
 from node.game.registry import rules_of_table
 from node.game.rules import GameRules
-from node.game.versions import KNOWN_RULES, NEWEST_RULES
+from node.game.versions import KNOWN_RULES, NEWEST_RULES, release_of
+from node.replica.descriptor_layouts import (
+    UNBOUND_RULES,
+    LayoutError,
+    decode_any_rules,
+    rules_version_in,
+)
 from node.replica.effects import PeerId
 from node.replica.genesis import (
     ACCEPT_BYTES_MAX,
@@ -38,7 +44,7 @@ from node.replica.genesis import (
     start_hash,
     validate_descriptor,
 )
-from node.replica.key_binding import are_keys_proven, bind_keys, prove_key
+from node.replica.key_binding import are_keys_proven, bind_keys, is_key_proven, prove_key
 from node.replica.membership import Member, Membership, genesis_members
 from node.replica.names import validate_name
 from node.replica.state import Snapshot
@@ -55,6 +61,14 @@ START_FILE, _START_TAG = "start.bin", "start-file"
 
 class OtherVersionError(OperatorError):
     """A table file is intact, but was made for another version of the rules."""
+
+    def __init__(self, directory: Path, version: int, advice: str) -> None:
+        """Describe the table in `directory`, which has the rules version `version`."""
+        super().__init__(
+            f"the table in {directory} uses rules version {version}, but this version of "
+            f"BitCraps uses {NEWEST_RULES}: {advice}"
+        )
+        self.version = version
 
 
 class Accept(Record, frozen=True):
@@ -119,10 +133,11 @@ def is_accepted_by(member: MemberKeys, descriptor: Descriptor, envelope: bytes) 
         accept = decode_as(parsed.payload, Accept)
     except DecodeError:
         return False
+    is_proven = is_key_proven if descriptor.version == UNBOUND_RULES else are_keys_proven
     return (
         accept.chain_id == chain_id
         and verify_envelope(verify, PublicKey(member.identity), Domain.ACCEPT, chain_id, parsed)
-        and are_keys_proven(member.keys, accept.proof, member.identity, chain_id, verify)
+        and is_proven(member.keys, accept.proof, member.identity, chain_id, verify)
     )
 
 
@@ -202,8 +217,11 @@ def save_table(path: Path, table: Table) -> None:
     write_atomic(path, TABLE_TAG, encode(table.record), replace=True)
 
 
-def load_table(path: Path) -> Table:
+def load_table(path: Path, *, needs_rules: bool = True) -> Table:
     """Read a table file and verify every genesis member's acceptance.
+
+    Without `needs_rules`, any rules version with a readable layout is accepted. Such a table must
+    not be executed.
 
     Raises:
         OtherVersionError: The file has another rules version.
@@ -212,9 +230,12 @@ def load_table(path: Path) -> Table:
     remedy = "restore it from a backup or from another player's computer, or open a new table"
     data = read_checksummed(path, TABLE_TAG, TABLE_BYTES_MAX, remedy=remedy)
     try:
-        if (version := _rules_version(data)) not in KNOWN_RULES:
-            raise OtherVersionError(_version_mismatch_message(path.parent, version))
-        record = decode_as(data, SignedTable)
+        if needs_rules and (version := rules_version_in(data, index=1)) not in KNOWN_RULES:
+            raise OtherVersionError(path.parent, version, _advice_to_play(version))
+        record = decode_any_rules(data, SignedTable)
+    except LayoutError as error:
+        advice = f"open it with {release_of(error.version)}"
+        raise OtherVersionError(path.parent, error.version, advice) from None
     except DecodeError as error:
         raise OperatorError(f"{path} is not a table file: {error}") from None
     carried, start_path = _StartFile(b"", b""), path.with_name(START_FILE)
@@ -232,22 +253,10 @@ def load_table(path: Path) -> Table:
     return table
 
 
-def _rules_version(data: bytes) -> int:
-    """Return the rules version from a table file of any version. Raises `DecodeError`."""
-    match decode(data):
-        case [_, [int(version), *_], *_]:
-            return version
-        case _:
-            raise DecodeError("it has no descriptor")
-
-
-def _version_mismatch_message(directory: Path, version: int) -> str:
-    is_newer = version > NEWEST_RULES
-    advice = "update BitCraps" if is_newer else "start a new game, which keeps your standings"
-    return (
-        f"the table in {directory} uses rules version {version}, but this version of "
-        f"BitCraps uses {NEWEST_RULES}: {advice}"
-    )
+def _advice_to_play(version: int) -> str:
+    if version > NEWEST_RULES:
+        return "update BitCraps"
+    return f"start a new game, which keeps your standings, or open it with {release_of(version)}"
 
 
 def params_of(table: Table) -> GameParams:

@@ -41,6 +41,7 @@ from node.proofs.bet_outcome import is_decided
 from node.proofs.prover import PlacedBet
 from node.proofs.replay import MissingError, RefutedError, StoredChain, finality_of
 from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, Bundle, check_bundle
+from node.proofs.without_rules import missing_rules
 from node.replica.epoch_change import Leaf, member_leaves
 from node.replica.membership import Member
 from node.replica.replica import Replica
@@ -497,33 +498,45 @@ def with_params(example: ProofSamples, **params: Any) -> Table:
 
 @pytest.mark.slow
 @pytest.mark.simulation
-@pytest.mark.parametrize(
-    ("params", "kind", "match"),
-    [
-        ({"rules": b"\xff"}, MissingError, "^the rules of the table cannot be read: "),
-        ({"rules": encode((77, b""))}, MissingError, "does not support game number 77"),
-        ({"betting_min_ms": 9, "betting_max_ms": 8}, RefutedError, "betting_max_ms is 8"),
-    ],
-)
-def test_unsupported_table_parameters_are_reported_for_proofs_and_audits(
-    example: ProofSamples, tmp_path: Path, params: dict[str, Any], kind: type[Exception], match: str
+def test_invalid_table_parameters_refute_proofs_and_audits(
+    example: ProofSamples, tmp_path: Path
 ) -> None:
-    table = with_params(example, **params)
+    table = with_params(example, betting_min_ms=9, betting_max_ms=8)
     bundle = with_fields(example.bundle, descriptor=table.descriptor, accepts=table.accepts)
-    with pytest.raises(kind, match=match):
+    with pytest.raises(RefutedError, match="betting_max_ms is 8"):
         check_bundle(MAGIC + encode(bundle), verify)
-    with pytest.raises(kind, match=match):
+    with pytest.raises(RefutedError, match="betting_max_ms is 8"):
         audit_data_dir(write_data_dir(tmp_path / "node", table), None)
 
 
 @pytest.mark.slow
 @pytest.mark.simulation
-def test_malformed_table_parameters_make_verification_inconclusive(example: ProofSamples) -> None:
-    bundle = with_fields(
-        example.bundle, descriptor=with_fields(example.bundle.descriptor, params=b"\x80")
-    )
-    with pytest.raises(MissingError, match=r"^the table parameters cannot be read: "):
+@pytest.mark.parametrize(
+    ("rules", "reason"),
+    [
+        (b"\xff", "the rules of the table cannot be read: "),
+        (encode((77, b"")), "does not support game number 77"),
+    ],
+)
+def test_unsupported_game_does_not_hide_that_the_blocks_are_from_another_table(
+    example: ProofSamples, rules: bytes, reason: str
+) -> None:
+    table = with_params(example, rules=rules)
+    assert reason in missing_rules(table.descriptor)
+    bundle = with_fields(example.bundle, descriptor=table.descriptor, accepts=table.accepts)
+    with pytest.raises(RefutedError, match="invalid seal of epoch 0"):
         check_bundle(MAGIC + encode(bundle), verify)
+
+
+@pytest.mark.slow
+@pytest.mark.simulation
+def test_malformed_table_parameters_do_not_hide_that_nobody_signed_them(
+    example: ProofSamples,
+) -> None:
+    descriptor = with_fields(example.bundle.descriptor, params=b"\x01")
+    assert missing_rules(descriptor).startswith("the table parameters cannot be read: ")
+    with pytest.raises(RefutedError, match="has an invalid signature"):
+        check_bundle(MAGIC + encode(with_fields(example.bundle, descriptor=descriptor)), verify)
 
 
 @pytest.mark.slow
