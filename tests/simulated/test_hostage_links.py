@@ -1,5 +1,6 @@
 """Full nodes leave a forwarder or a relay that holds up their links (PROTOCOL 14.8)."""
 
+import math
 from dataclasses import dataclass, field
 from itertools import groupby
 from pathlib import Path
@@ -12,6 +13,7 @@ from netsim.model.environment import deterministic_environment
 from netsim.scenario.parse import parse_scenario
 from netsim.scenario.resolve import resolve
 from netsim.tiers.node.run import NodeTierRun
+from node.network.path_choice import URGENT_SECONDS
 from node.runtime.reporting import diagnose_table
 from node.views.diagnosis import Cause, Diagnosis
 
@@ -40,10 +42,11 @@ def cheater(behavior: str, delay: str = "3s") -> str:
 
 @dataclass
 class Seen:
-    """The route of node 2's link to node 3, and its diagnosis, in each second."""
+    """In each second: node 2's route to node 3, its diagnosis, and the table's slowest link."""
 
     routes: list[str] = field(default_factory=list)
     diagnoses: list[Diagnosis] = field(default_factory=list)
+    round_trips: list[float] = field(default_factory=list)
 
 
 def watch(root: Path, fault: str, *, public: int, relays: int) -> Seen:
@@ -60,6 +63,10 @@ def watch(root: Path, fault: str, *, public: int, relays: int) -> Seen:
             runtime = run.runtimes()[2]
             seen.routes.append(runtime.mesh.statistics()[3].remote)
             seen.diagnoses.append(diagnose_table(runtime))
+            peers = (peer for each in run.runtimes().values() for peer in each.mesh.other_peers)
+            seen.round_trips.append(
+                max(peer.channel.link.delay_seconds if peer.channel else math.inf for peer in peers)
+            )
 
     with deterministic_environment(1):
         trio.run(run.run, 52_000, look, clock=MockClock(autojump_threshold=0))
@@ -74,9 +81,11 @@ def test_link_moves_to_an_honest_forwarder(tmp_path: Path) -> None:
 
 def test_link_leaves_a_relay_that_is_just_too_quick_to_count_as_failed(tmp_path: Path) -> None:
     fault = 'kind = "degraded-relay"\nlatency = "300ms"'
-    routes = watch(tmp_path, fault, public=0, relays=2).routes
-    assert routes[0] == "through relay relay0.invalid"
-    assert set(routes[30:]) == {"through relay relay1.invalid"}
+    seen = watch(tmp_path, fault, public=0, relays=2)
+    assert seen.routes[0] == "through relay relay0.invalid"
+    # One MQTT message carries all links of a node, so a link can become fast without moving.
+    assert max(seen.round_trips) > URGENT_SECONDS
+    assert max(seen.round_trips[30:]) < 0.3  # Through the slow relay, one way takes twice as long.
 
 
 def relay_fault(settings: str) -> str:
