@@ -9,7 +9,7 @@ import trio
 from msgspec.structs import replace
 
 from node.control.control import Control
-from node.control.requests import DecideResult, GetStandings, NextGame
+from node.control.requests import ApproveComputers, DecideResult, GetStandings, NextGame
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Operation, PlaceBet, Rebuy, Roll, Sit
 from node.game.params import GameParams, encode_params
@@ -114,6 +114,8 @@ async def test_continued_game_has_one_score_and_one_limit_on_rebuys(tmp_path: Pa
             await anna.wait_for_view(lambda view: view.own.seated)
             view = await anna.view()
             assert (scores(view), view.recent_rolls) == (scores(before), before.recent_rolls)
+            # The first table was stored without rosters.
+            await anna.call(ApproveComputers(tuple(each.key for each in view.unapproved)))
             await submit_all(anna, *WINNING_BETS)
             height = (await roll(nodes[0])).height
             for client in clients:
