@@ -1,37 +1,94 @@
-"""Freeze a data directory that all later versions must read: `python -m tests.e2e.freeze`."""
+"""Freeze one sample of each stored format: `python -m tests.e2e.freeze [BIN]`.
+
+BIN is the folder with the `bitcraps` and `netsim` of a release. They write every file, and report
+every expected value. This module uses only their commands, their HTTP API and their page.
+"""
 
 import json
+import os
+import re
 import shutil
+import subprocess
+import sys
+import tarfile
+from contextlib import ExitStack
 from pathlib import Path
 from tempfile import TemporaryDirectory
+from typing import override
 
 from playwright.sync_api import Page, expect, sync_playwright
 
-from node import __version__
-from node.group.roster import load_roster
-from node.storage.app_settings import update_app_settings
-from node.storage.config import DataDir
-from node.storage.files import write_file
-from node.storage.keystore import load_keys
 from tests.e2e.rooms import PHONE, on_loopback
+from tests.frozen import ARCHIVE, EXPECTED_FILE, PASSPHRASE, SAMPLES
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
-from tests.harness.hangs import TIMEOUT_MS
-from tests.harness.ports import free_ports
-from tests.node.processes import ROOT, UNTIMED_RULES, read_files
-from tests.node.web.apps import App, State, roll_once, running_app
-from tests.node.web.phones import ask_for_seat
-from tests.node.web.playing import place_first_bet
+from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
+from tests.node.processes import UNTIMED_RULES, wait_until
+from tests.node.web.apps import LISTEN, App, State, roll_once
+from tests.node.web.phones import ask_for_seat, wait_for_seat
+from tests.node.web.playing import bet_on_field, roll_once as roll_on_page
+from tests.private_network import enter_private_network
 
-FROZEN = ROOT / "tests/data/frozen"
-EXPECTED_FILE = "expected.json"
-PHONE_FILE = "phone.json"
-"""The local storage of Cleo's browser."""
-LOCAL_FILES = ("*.log", "*.lock", "*.sock", "*-shm", "recorder", "peers.bin", "bitcraps-app.bin")
-"""The files that can name this machine's paths, addresses or processes."""
+LOCAL_FILES = ("*.log", "*.lock", "*.sock", "*-shm")
+"""The files that name this machine's paths or processes."""
+MATCH_RULES = UNTIMED_RULES | {"hands": "2", "field_12": "3"}
+SCENARIO = """\
+name = "sample"
+duration = "6s"
+
+[nodes]
+count = 4
+
+[[fault]]
+kind = "crash"
+at = "2s"
+for = "1s"
+"""
+IMPOSSIBLE_GOAL = """
+[liveness]
+within = "2s"
+rolls = 1000
+"""
 
 
-def start_game(host: App, friend: App, phone: Page | None = None, **settings: object) -> None:
-    link = host.open_lobby("Anna", rules=UNTIMED_RULES, **settings)["lobby"]["link"]
+class Program:
+    """The commands of a release, which run in the directory `root`."""
+
+    def __init__(self, bin_dir: Path, root: Path) -> None:
+        self._bin_dir, self.root = bin_dir, root
+
+    def start(self, name: str, *arguments: str, **variables: str) -> subprocess.Popen[str]:
+        return subprocess.Popen(
+            [self._bin_dir / name, *arguments], cwd=self.root, encoding="utf-8",
+            env=os.environ | {"XDG_CACHE_HOME": str(self.root / "cache"), **variables},
+            stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
+        )  # fmt: skip
+
+    def run(self, line: str, codes: tuple[int, ...] = (0,), **variables: str) -> str:
+        process = self.start(*line.split(), **variables)
+        output, errors = process.communicate(timeout=TIMEOUT_SECONDS)
+        assert process.returncode in codes, (line, output, errors)
+        return output
+
+    def ask(self, line: str, codes: tuple[int, ...] = (0,)) -> State:
+        return json.loads(self.run(f"{line} --json", codes))
+
+
+class Computer(App):
+    """The app of a new player, whose data directory `path` ends with the player's name."""
+
+    def __init__(self, program: Program, path: str) -> None:
+        self._program, self.name = program, Path(path).name
+        program.run(f"bitcraps init --data {path} --nickname {self.name} --listen {LISTEN}")
+        super().__init__(Path(path))
+
+    @override
+    def spawn(self, *options: str) -> subprocess.Popen[str]:
+        return self._program.start("bitcraps", "app", *options)
+
+
+def start_game(host: App, friend: App, phone: Page | None = None, **settings: object) -> str:
+    """Start a game of Anna, Ben and perhaps Cleo's phone, and return its link."""
+    link = host.open_lobby("Anna", **{"rules": UNTIMED_RULES, **settings})["lobby"]["link"]
     if phone:
         phone.goto(on_loopback(link))
         ask_for_seat(phone, "Cleo").get_by_text("You’re in").wait_for()
@@ -39,62 +96,183 @@ def start_game(host: App, friend: App, phone: Page | None = None, **settings: ob
     host.wait_for(lambda state: not state["lobby"]["agreement"]["waiting_for"])
     host.start_game()
     friend.wait_for_stage("table")
+    return link
 
 
-def play_two_games(host: App, friend: App, phone: Page | None = None) -> None:
-    """Finish a game, and stay at the next one, which `phone` joins, after its first roll."""
-    bets = {host: {"field": 100}, friend: {"field": 30}}
-    start_game(host, friend)
-    roll_once(bets)
-    for app in bets:
-        app.call("operations", {"op": "end_game"})
-    for app in bets:
-        app.wait_for_view(lambda view: view["ended"])
-    friend.call("app/home", {})
-    (group,) = host.call("app/home", {})["groups"]
-    start_game(host, friend, phone, group=group["id"])
-    if phone:
-        place_first_bet(phone)
-    roll_once(bets)
+def play_whole_game(program: Program) -> None:
+    """Carla becomes a validator after the first roll. The others finish the game without her."""
+    with ExitStack() as stack:
+        anna, ben, carla = apps = [
+            stack.enter_context(Computer(program, f"finished/{name}"))
+            for name in ("Anna", "Ben", "Carla")
+        ]
+        link, bets = start_game(anna, ben), {anna: {"field": 100}, ben: {"field": 30}}
+        roll_once(bets)
+        carla.call("app/join", {"nickname": "Carla", "link": link})
+        for app in bets:
+            (request,) = app.wait_for_view(lambda view: view["join_requests"])["join_requests"]
+            app.call(f"requests/{request['id']}/approve", {})
+        carla.wait_for_stage("table")
+        for app in apps:
+            view = app.wait_for_view(lambda view: len(view["validator_slots"]) == len(apps))
+        roll_once(bets | {carla: {"field": 10}})
+        carla.stop()
+        for app in bets:
+            app.wait_for_view(lambda view: view["next_game"]["is_possible"])
+            assert "error" not in (reply := app.call("next-game", {})), reply
+        for app in bets:
+            app.wait_for_view(lambda new: new["chain"] != view["chain"])
+        roll_once(bets)
+        for app in bets:
+            app.call("operations", {"op": "end_game"})
+        for app in bets:
+            app.wait_for_view(lambda view: view["ended"])
+        for app in bets:
+            app.call("app/home", {})
 
 
-def lasting_facts(root: Path, standings: State) -> State:
-    """Return what must survive an update. Its shape is that of the frozen files, so it is fixed."""
-    data_dir, group = DataDir(root), standings["group"]
-    roster = load_roster(data_dir.roster(bytes.fromhex(group["id"])))
+def roll_with_phone(apps: list[App], phone: Page) -> None:
+    """Play one roll, whoever the shooter is."""
+    view = apps[0].call("table")["view"]
+    shooters = [app for app in apps if app.call("table")["view"]["me"] == view["shooter"]]
+    if shooters:
+        wait_until(lambda: not shooters[0].call("operations", {"op": "roll"})[0]["refused"])
+    else:
+        roll_on_page(phone)
+    for app in apps:
+        app.wait_for_view(lambda new: new["rolls"] > view["rolls"])
+
+
+def interrupt_match(program: Program, phone: Page) -> None:
+    """Play until a point is set and everybody has a bet up. Then kill Anna's app and stop Ben's."""
+    with Computer(program, "unfinished/Anna") as anna, Computer(program, "unfinished/Ben") as ben:
+        start_game(anna, ben, phone, preset="match", rules=MATCH_RULES)
+        stake = anna.wait_for_view(lambda view: view["match"])["match"]["stake"]
+        bets = [{"op": "bet", "bet": bet, "amount": stake} for bet in ("pass", "field")]
+        wait_for_seat(phone)
+        while not anna.call("table")["point"]:
+            for app in anna, ben:
+                _, *results = app.call("operations", [{"op": "sit"}, *bets])
+                assert not any(result["refused"] for result in results), results
+            bet_on_field(phone, stake)
+            roll_with_phone([anna, ben], phone)
+            expect(phone.locator("#bet-field .my-chip")).to_have_count(0)
+        bet_on_field(phone, stake)
+        height = anna.call("table")["view"]["height"]
+        ben.wait_for_view(lambda view: view["height"] >= height)
+        anna.kill()
+    (program.root / "unfinished/phone.json").write_text(
+        json.dumps(phone.evaluate("({ ...localStorage })")), encoding="utf-8"
+    )
+
+
+def write_other_files(program: Program) -> State:
+    """Write a lobby, an encrypted key, proofs, a bundle and simulations. Return their facts."""
+    with Computer(program, "lobby/Anna") as anna:
+        lobby = anna.open_lobby()["lobby"]
+        anna.kill()
+    program.run(
+        "bitcraps init --data encrypted/Anna --nickname Anna --passphrase",
+        BITCRAPS_PASSPHRASE=PASSPHRASE,
+    )
+    (program.root / "proofs").mkdir()
+    (first,) = (path.parent.name for path in program.root.glob("finished/Carla/tables/*/table.bin"))
+    for name, table, roll in ("", f"--table {first}", 2), ("continued-", "", 3):
+        prove = f"bitcraps prove --data finished/Anna {table}"
+        bet = re.findall(r"^\s*(\d+\.[\d.]+)", program.run(f"{prove} --list"), re.MULTILINE)[-1]
+        program.run(f"{prove} --bet {bet} --out proofs/{name}bet.proof")
+        program.run(f"{prove} --roll {roll} --out proofs/{name}roll.proof")
+    prove = f"bitcraps prove --data finished/Anna --table {first}"
+    operation = re.findall(r"\b\d+\.\d+\b", program.run(f"{prove} --list-operations"))[0]
+    program.run(f"{prove} --operation {operation} --out proofs/operation.proof")
+    program.run("bitcraps log bundle bundle.zip finished/Anna finished/Ben finished/Carla")
+    (program.root / "sample.toml").write_text(SCENARIO, encoding="utf-8")
+    (program.root / "failing.toml").write_text(SCENARIO + IMPOSSIBLE_GOAL, encoding="utf-8")
     return {
-        "identity": load_keys(data_dir.identity).identity.public_key.hex(),
-        "roster": {entry.identity.hex(): entry.name for entry in roster.entries},
-        "group": [group["id"], group["name"], group["games"]],
-        "stacks": {row["name"]: row["stack"] for row in standings["game"]["players"]},
-        "nets": {row["name"]: row["net"] for row in standings["history"]["players"]},
+        "lobby": {key: lobby[key] for key in ("table", "group", "link")},
+        "run": program.ask("netsim run sample.toml --seed 1 --runs netsim/run"),
+        "sweep": program.ask("netsim sweep sample.toml --seeds 1..3 --jobs 1 --runs netsim/sweep"),
+        "failed": program.ask("netsim sweep failing.toml --seeds 1 --runs netsim/failed", (1,)),
     }
 
 
-def thaw(frozen: Path, root: Path) -> None:
-    """Copy a frozen directory to `root`, and give it a port for guests."""
-    for path, content in read_files(frozen).items():
-        write_file(root / path.relative_to(frozen), content, replace=False)  # Git loses the mode.
-    update_app_settings(DataDir(root), guest_port=free_ports(1)[0])
+def read_back(program: Program) -> State:
+    """Return what the release's reading commands report about its own files."""
+
+    def paths(pattern: str) -> list[str]:
+        found = program.root.glob(pattern)
+        return sorted(path.relative_to(program.root).as_posix() for path in found)
+
+    def table(path: Path) -> State:
+        options = f"--data {path.parent.parent} --table {path.name}"
+        commands = "status", "verify", "fairness"
+        return {name: program.ask(f"bitcraps {name} {options}") for name in commands} | {
+            "bets": program.run(f"bitcraps prove --list {options}").splitlines()
+        }
+
+    def events(path: str) -> list[State]:
+        output = program.run(f"bitcraps log show {path} --kind final --kind roll --json", (0, 1))
+        return [json.loads(line) for line in output.splitlines()]
+
+    return {
+        "standings": {
+            path: program.ask(f"bitcraps standings --data {path}") for path in paths("*finished/*/")
+        },
+        "tables": {path: table(Path(path)) for path in paths("*finished/*/tables/*/")},
+        "proofs": {path: program.ask(f"bitcraps verify {path}") for path in paths("proofs/*")},
+        "events": {
+            path: events(path) for path in ("finished/Anna", "unfinished/Ben", "bundle.zip")
+        },
+    }
 
 
-def freeze(target: Path, phone: Page) -> None:
-    """Play two games, and copy the host's data directory to `target`, which must not exist."""
+def anonymize(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
+    if any(map(Path(entry.name).match, LOCAL_FILES)):
+        return None
+    return entry.replace(uid=0, gid=0, uname="", gname="", deep=False)
+
+
+def freeze(bin_dir: Path, parent: Path, phone: Page) -> Path:
+    """Create the release's folder in `parent`, and return it."""
     with TemporaryDirectory() as temporary:
-        root = Path(temporary)
-        with running_app(root / "Anna") as anna, running_app(root / "Ben") as ben:
-            play_two_games(anna, ben, phone)
-            storage = phone.evaluate("({ ...localStorage })")
-            facts = lasting_facts(anna.data_dir, anna.call("standings"))
-            anna.call("app/home", {})
-        shutil.copytree(anna.data_dir, target, ignore=shutil.ignore_patterns(*LOCAL_FILES))
-    for name, content in (EXPECTED_FILE, facts), (PHONE_FILE, storage):
-        (target / name).write_text(json.dumps(content, indent=2) + "\n", encoding="utf-8")
+        program = Program(bin_dir, Path(temporary))
+        version = re.search(r"\d+\.\d+\.\d+", program.run("bitcraps --version"))[0]
+        assert not (target := parent / version).exists(), f"{target} must never change"
+        play_whole_game(program)
+        interrupt_match(program, phone)
+        expected = write_other_files(program)
+        # An archive keeps modes and empty folders, and shrinks the preallocated files. It is made
+        # first, because a reader may write to a database that a killed node has left.
+        with tarfile.open(program.root / ARCHIVE, "w:xz") as archive:
+            for name in [
+                "finished",
+                "unfinished",
+                "lobby",
+                "encrypted",
+                "proofs",
+                "bundle.zip",
+                "netsim",
+            ]:
+                archive.add(program.root / name, name, filter=anonymize)
+        expected |= read_back(program)
+        target.mkdir(parents=True)
+        shutil.move(program.root / ARCHIVE, target)
+    (target / EXPECTED_FILE).write_text(json.dumps(expected, indent=1) + "\n", encoding="utf-8")
+    return target
 
 
-if __name__ == "__main__":
+def main(bin_dir: str = str(Path(sys.executable).parent)) -> None:
+    network = Path("/proc/self/ns/net")
+    outside = network.readlink()
+    enter_private_network()
+    if network.readlink() == outside:
+        sys.exit("The samples would contain your addresses. Run this command with `unshare -r`.")
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
-        freeze(FROZEN / __version__, browser.new_page(viewport=PHONE))
-    print(f"Commit {FROZEN / __version__}, and never change it.")
+        target = freeze(Path(bin_dir).absolute(), SAMPLES, browser.new_page(viewport=PHONE))
+    print(f"Commit {target}, and never change it.")
+
+
+if __name__ == "__main__":
+    main(*sys.argv[1:])

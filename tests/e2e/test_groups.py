@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import expect
 
-from tests.e2e.freeze import FROZEN, thaw
 from tests.e2e.rooms import LAPTOP, Player, Room, room
+from tests.frozen import FROZEN, thaw
 from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, roll_once

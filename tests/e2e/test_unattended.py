@@ -16,8 +16,8 @@ from node.results.served_games import make_room
 from node.settings.new_table import TableRequest, table_settings
 from node.storage.config import DataDir, write_config
 from node.storage.table_file import load_table, params_of
-from tests.e2e.freeze import FROZEN, thaw
 from tests.e2e.visitors import come_and_go, read_secret, visit
+from tests.frozen import FROZEN, thaw
 from tests.harness.ports import free_address
 from tests.harness.unattended import SHORT_MATCH, unattended_server
 from tests.node.processes import read_files, run_checked

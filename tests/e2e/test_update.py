@@ -8,10 +8,8 @@ import os
 import shutil
 import subprocess
 import sys
-import tempfile
 from pathlib import Path
 from typing import override
-from urllib.parse import urljoin
 
 import pytest
 from playwright.sync_api import expect
@@ -19,31 +17,19 @@ from playwright.sync_api import expect
 from node.app.servers import OTHER_VERSION
 from node.results.result_store import ResultStore
 from node.storage.config import DataDir
-from node.web.static_files import served_page
-from tests.e2e.freeze import (
-    EXPECTED_FILE,
-    FROZEN,
-    PHONE_FILE,
-    freeze,
-    lasting_facts,
-    play_two_games,
-    start_game,
-    thaw,
-)
-from tests.e2e.rooms import LAPTOP, Player, Room, join_from_phone, on_loopback, room
+from tests.e2e.freeze import start_game
+from tests.e2e.rooms import LAPTOP, Room, join_from_phone, room
 from tests.english import english
+from tests.frozen import lasting_facts
 from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.processes import (
     ROOT,
-    UNTIMED_RULES,
     messages,
     read_files,
-    run_checked,
     usage_error,
     wait_until,
 )
-from tests.node.web.apps import App, State, roll_once, running_app
-from tests.node.web.playing import place_first_bet
+from tests.node.web.apps import App, roll_once, running_app
 
 __all__ = ["room"]
 
@@ -88,6 +74,21 @@ class NewerApp(App):
     @override
     def spawn(self, *options: str) -> subprocess.Popen[str]:
         return start_newer(self._newer, "app", *options)
+
+
+def play_two_games(host: App, friend: App) -> None:
+    """Finish a game, and stay at the next one after its first roll."""
+    bets = {host: {"field": 100}, friend: {"field": 30}}
+    start_game(host, friend)
+    roll_once(bets)
+    for app in bets:
+        app.call("operations", {"op": "end_game"})
+    for app in bets:
+        app.wait_for_view(lambda view: view["ended"])
+    friend.call("app/home", {})
+    (group,) = host.call("app/home", {})["groups"]
+    start_game(host, friend, group=group["id"])
+    roll_once(bets)
 
 
 def stored_net(app: App) -> int:
@@ -169,81 +170,4 @@ def test_open_pages_reload_and_a_phone_keeps_its_key(
         new.start_game()
         view = new.wait_for_view(lambda view: len(view["players"]) == 2)
         assert view["member_keys"] == table["view"]["member_keys"]
-    assert room.errors == []
-
-
-def return_to_lobby(room: Room, link: str, storage: dict[str, str]) -> Player:
-    """Open a lobby's link in a browser with this local storage. Cleo gets in without a tap."""
-    cleo = room.phone("Cleo", urljoin(link, served_page().urls["icon.svg"]))  # It runs no script.
-    cleo.page.evaluate("(items) => { Object.assign(localStorage, items); }", storage)
-    cleo.page.goto(on_loopback(link))
-    cleo.sees("You’re in, Cleo.")
-    return cleo
-
-
-def restore(frozen: Path, root: Path) -> State:
-    """Copy a frozen directory to `root`, check what is read from it, and return those facts."""
-    for content in read_files(frozen).values():
-        assert not any(os.fsencode(p) + b"/" in content for p in (ROOT, tempfile.gettempdir()))
-    thaw(frozen, root)
-    expected: State = json.loads((frozen / EXPECTED_FILE).read_bytes())
-    output, errors = run_checked("standings", "--json", "--data", root)
-    assert (errors, lasting_facts(root, json.loads(output))) == ("", expected)
-    return expected
-
-
-def open_next_lobby(app: App) -> State:
-    (group,) = app.wait_for_stage("home")["groups"]
-    assert len(group["games"]) == 2
-    return app.open_lobby(group=group["id"], keep_stacks=True, rules=UNTIMED_RULES)
-
-
-@pytest.mark.process
-@pytest.mark.parametrize("version", sorted(path.name for path in FROZEN.glob("*/")))
-def test_frozen_directory_is_read_and_its_group_plays_on(version: str, tmp_path: Path) -> None:
-    expected = restore(FROZEN / version, root := tmp_path / "Anna")
-    with App(root) as app:
-        open_next_lobby(app)
-        app.start_game()
-        facts = lasting_facts(root, app.call("standings"))
-        assert facts["stacks"] == {"Anna": expected["stacks"]["Anna"]}
-        assert facts["nets"] == expected["nets"]
-
-
-@pytest.mark.process
-def test_frozen_match_keeps_its_win_and_a_killed_one_counts(tmp_path: Path) -> None:
-    """Release 0.4.0 made this directory. Both computers were killed in their second match."""
-    restore(FROZEN / "0.4.0-unfinished", root := tmp_path / "Anna")
-    with App(root) as app:
-        (group,) = app.wait_for_stage("home")["groups"]
-    assert {row["name"]: row["wins"] for row in group["people"]} == {"Anna": 0, "Ben": 1}
-    assert [(game["net"], game["winners"], game["can_resume"]) for game in group["games"]] == [
-        (-5, [], False),
-        (-20, ["Ben"], False),
-    ]
-
-
-@pytest.mark.parametrize(
-    "version", [*sorted(path.parent.name for path in FROZEN.glob(f"*/{PHONE_FILE}")), "this"]
-)
-def test_frozen_phone_keeps_its_seat_in_the_next_game(
-    version: str, room: Room, tmp_path: Path
-) -> None:
-    """No phone played in `0.3.0`, so `0.3.0-phone` was made later with the same release."""
-    frozen, root = FROZEN / version, tmp_path / "Anna"
-    if version == "this":
-        with room.phone("Cleo", "about:blank").page as phone:
-            freeze(frozen := tmp_path / "frozen", phone)
-    expected, storage = restore(frozen, root), json.loads((frozen / PHONE_FILE).read_bytes())
-    with App(root) as app:
-        cleo = return_to_lobby(room, open_next_lobby(app)["lobby"]["link"], storage)
-        app.start_game()
-        app.call("operations", {"op": "sit"})  # Or Anna's computer counts as the table.
-        place_first_bet(cleo.page)
-        _, key = app.wait_for_view(lambda view: len(view["players"]) == 2)["member_keys"]
-        assert expected["roster"][key] == "Cleo"
-        facts = lasting_facts(root, app.call("standings"))
-        del expected["stacks"]["Ben"]
-        for fact in "roster", "stacks", "nets":
-            assert facts[fact] == expected[fact], fact
     assert room.errors == []
