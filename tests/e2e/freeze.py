@@ -28,6 +28,7 @@ from tests.node.web.phones import ask_for_seat, wait_for_seat
 from tests.node.web.playing import bet_on_field, roll_once as roll_on_page
 from tests.private_network import enter_private_network
 
+CONTENTS = ("finished", "unfinished", "lobby", "encrypted", "proofs", "bundle.zip", "netsim")
 LOCAL_FILES = ("*.log", "*.lock", "*.sock", "*-shm")
 """The files that name this machine's paths or processes."""
 MATCH_RULES = UNTIMED_RULES | {"hands": "2", "field_12": "3"}
@@ -237,22 +238,15 @@ def freeze(bin_dir: Path, parent: Path, phone: Page) -> Path:
     with TemporaryDirectory() as temporary:
         program = Program(bin_dir, Path(temporary))
         version = re.search(r"\d+\.\d+\.\d+", program.run("bitcraps --version"))[0]
-        assert not (target := parent / version).exists(), f"{target} must never change"
+        target = parent / version
+        assert not target.exists(), f"{target} must never change"
         play_whole_game(program)
         interrupt_match(program, phone)
         expected = write_other_files(program)
         # An archive keeps modes and empty folders, and shrinks the preallocated files. It is made
         # first, because a reader may write to a database that a killed node has left.
         with tarfile.open(program.root / ARCHIVE, "w:xz") as archive:
-            for name in [
-                "finished",
-                "unfinished",
-                "lobby",
-                "encrypted",
-                "proofs",
-                "bundle.zip",
-                "netsim",
-            ]:
+            for name in CONTENTS:
                 archive.add(program.root / name, name, filter=anonymize)
         expected |= read_back(program)
         target.mkdir(parents=True)
