@@ -5,6 +5,7 @@ from pathlib import Path
 
 from netsim.scenario.parse import parse_scenario
 from netsim.scenario.schema import SCENARIO_CHARS_MAX, Scenario, ScenarioError
+from node.storage.files import is_system_file
 from node.text_input import read_text
 
 
@@ -48,5 +49,5 @@ def read_builtin_scenario(name: str) -> str:
 def list_builtin_scenarios() -> tuple[str, ...]:
     """Return the sorted names of the built-in scenarios."""
     directory = resources.files("netsim").joinpath("scenario", "builtin")
-    names = [entry.name for entry in directory.iterdir() if entry.name.endswith(".toml")]
-    return tuple(sorted(name.removesuffix(".toml") for name in names))
+    names = [entry.name for entry in directory.iterdir() if not is_system_file(entry.name)]
+    return tuple(sorted(name.removesuffix(".toml") for name in names if name.endswith(".toml")))

@@ -15,7 +15,7 @@ from pathlib import Path
 from node.errors import OperatorError
 from node.recording.ring_buffer import RING_DIR, Gap, build_ring_files
 from node.storage.archive import ArchiveError, add_compressed, extract
-from node.storage.files import atomic_file
+from node.storage.files import atomic_file, is_system_file
 
 MEMORY_BYTES_MIN, MEMORY_BYTES_MAX = 256 << 20, 2 << 30
 """The lower and upper bound on the memory limit for analyzing a bundle (ZIP) of recordings.
@@ -88,6 +88,8 @@ def open_bundle(path: Path) -> Path:
         if (match := _ENTRY_NAME.fullmatch(name.replace("\\", "/"))) is None:
             return None
         folder, file = match.groups()
+        if any(map(is_system_file, folder.split("/"))):
+            return None
         if numbers.setdefault(folder, len(numbers)) >= RECORDINGS_MAX:
             raise ArchiveError(f"it has more than {RECORDINGS_MAX} recordings")
         return f"{numbers[folder]:03}/{file}"

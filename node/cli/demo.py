@@ -31,7 +31,7 @@ from node.game.params import KB_PER_MINUTE_MAX
 from node.output import wait_for_reader
 from node.results.inspection import NodeSummary, common_height
 from node.storage.config import DataDir
-from node.storage.files import exists
+from node.storage.files import exists, list_directory
 from node.storage.folder import kept_or_temporary
 from node.storage.internet import NO_OPTIONS
 from node.system import is_terminal
@@ -89,7 +89,7 @@ def demo(  # noqa: PLR0917  # click passes every option by keyword
         rolls is not None or as_json or not (is_terminal(sys.stdin) and is_terminal(sys.stdout))
     )
     with input_validation():
-        if keep is not None and exists(keep) and (not keep.is_dir() or any(keep.iterdir())):
+        if keep is not None and exists(keep) and (not keep.is_dir() or list_directory(keep)):
             raise OperatorError(
                 f"{str(keep)!r} is not an empty directory; --keep needs a new or empty one"
             )

@@ -5,6 +5,7 @@ Small files are written with a checksum to a temporary file, which is synced and
 
 import errno
 import os
+import re
 import secrets
 import stat
 import time
@@ -22,6 +23,13 @@ from node.errors import DirectoryInUseError, DiskError, FolderError, OperatorErr
 
 _NO_SUCH_PATH = errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EINVAL
 """The errors that show that a path names nothing. Windows reports an invalid name as EINVAL."""
+_SYSTEM_FILE = re.compile(
+    r"""\._.* | \.DS_Store | __MACOSX | \.AppleDouble | \.localized | Icon\r | \.fseventsd
+      | \.Spotlight-V100 | \.TemporaryItems | \.Trash(es|-\d+)? | \.directory | @eaDir
+      | (eh)?Thumbs\.db | desktop\.ini | \$RECYCLE\.BIN | System\ Volume\ Information
+      | .*:Zone\.Identifier""",
+    re.VERBOSE | re.IGNORECASE | re.DOTALL,
+)
 LOCK_FILE = "store.lock"
 LOCK_BYTES_MAX = 20
 """The maximum size of a lock file, which holds only a process id.
@@ -203,13 +211,20 @@ def is_taken(path: Path) -> bool:
     return False
 
 
+def is_system_file(name: str) -> bool:
+    """Return True for a name that a system or file manager adds to a folder, drive or archive."""
+    return _SYSTEM_FILE.fullmatch(name) is not None
+
+
 def list_directory(path: Path) -> list[Path]:
     """Return the sorted contents of a directory, or none if it is missing or closed to this user.
 
-    Raises `OperatorError` after any other error. `Path.glob` would find nothing instead.
+    System files are left out. Raises `OperatorError` after any other error. `Path.glob` would find
+    nothing instead.
     """
     with _reading(path), suppress(PermissionError, NotADirectoryError):
-        return sorted(path.iterdir()) if exists(path) else []
+        contents = path.iterdir() if exists(path) else ()
+        return sorted(each for each in contents if not is_system_file(each.name))
     return []
 
 

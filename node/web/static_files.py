@@ -28,6 +28,7 @@ from msgspec import Struct
 from consensus.encoding import encode
 from node.errors import OperatorError
 from node.game.versions import NEWEST_RULES
+from node.storage.files import is_system_file
 from node.web.catalogs import read_catalog, with_fallback
 from node.web.http.server import Headers, HttpRequest, Response
 
@@ -206,7 +207,7 @@ def _load_build(directory: str | None, _change_times: tuple[int, ...]) -> _Build
 
 
 def _read_directory(directory: Traversable, prefix: str) -> Iterator[tuple[str, bytes]]:
-    for file in directory.iterdir():
+    for file in (each for each in directory.iterdir() if not is_system_file(each.name)):
         if file.is_dir():
             yield from _read_directory(file, f"{prefix}{file.name}/")
         elif PurePosixPath(file.name).suffix in CONTENT_TYPES:
