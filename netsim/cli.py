@@ -30,6 +30,7 @@ from netsim.runner.artifacts import TABLE_TRACE_MAX, query_sweep, save_run, trac
 from netsim.runner.dask_sweep import dask_engine
 from netsim.runner.plugins import attach_plugins
 from netsim.runner.record import record_table
+from netsim.runner.releases import maker_of_token, needs_text
 from netsim.runner.simulate import RunInterrupt, check_platform, simulate
 from netsim.runner.sweep import (
     Sweep,
@@ -42,7 +43,7 @@ from netsim.runner.sweep import (
 from netsim.runner.sweep_report import Summary, format_sweep
 from netsim.scenario.counters import never_reached, unused_classes
 from netsim.scenario.plugin_file import read_plugin
-from netsim.scenario.replay_token import Token, parse_token
+from netsim.scenario.replay_token import TOKEN_PATTERN, Token, TokenError, parse_token
 from netsim.scenario.schema import SEED_MAX, Scenario
 from netsim.scenario.sources import list_builtin_scenarios, read_builtin_scenario
 from netsim.scenario.toml_format import format_scenario
@@ -51,7 +52,7 @@ from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.progress import ProgressLine
 from node.errors import OperatorError, install_hint
 from node.startup import EXIT_INTERRUPTED
-from node.storage.files import write_file
+from node.storage.files import list_directory, write_file
 from node.system import create_private, remove, use_utf8_streams
 from node.views.wording import plural
 
@@ -113,22 +114,56 @@ def _simulate(scenario: Scenario, seed: int, **options: Any) -> tuple[Outcome, R
     raise KeyboardInterrupt(f"{scenario.name} seed {seed}: interrupted")
 
 
-def _load_token(text: str, seed: int | None, plugins: Sequence[Path]) -> Token:
-    """Parse a token. `text` may also be the directory of a run, or with `seed` of a sweep."""
+def _load_token(text: str, seed: int | None, plugins: Sequence[Path]) -> tuple[Token, str]:
+    """Parse a token. `text` may also be the directory of a run, or with `seed` of a sweep.
+
+    The second result names the release that made the run, or is "" for this one.
+    """
+    from netsim.runner.report import maker_of_saved, token_of_run
+
+    source = Path(text)
+    is_saved = os.path.isdir(text)  # noqa: PTH112  (never raises, even for a long token)
     if seed is not None:
-        match query_sweep(Path(text), "SELECT token FROM seed WHERE seed = ? LIMIT 1", seed):
+        match query_sweep(source, "SELECT token FROM seed WHERE seed = ? LIMIT 1", seed):
             case [(str(found),)] if found:
                 text = found
             case _:
                 raise _UsageError(f"{text} has no finished run of seed {seed}; use `netsim run`")
-    elif os.path.isdir(text):  # noqa: PTH112  (never raises, even for a long token)
-        from netsim.runner.report import token_of_run
-
-        text = token_of_run(Path(text))
+    elif is_saved:
+        text = token_of_run(source)
+    maker = maker_of_saved(source) if is_saved else maker_of_token(text)
     files = [read_plugin(path) for path in plugins]
-    token = parse_token(text)
+    try:
+        token = parse_token(text)
+    except TokenError as error:
+        if maker and TOKEN_PATTERN.fullmatch("".join(text.split())):
+            raise TokenError(f"{error}; {needs_text(maker)}") from None
+        raise
     token.check_plugins(files)
-    return replace(token, scenario=attach_plugins(token.scenario, files))
+    return replace(token, scenario=attach_plugins(token.scenario, files)), maker
+
+
+def _exit_if_diverged(token: Token, maker: str, outcome: Outcome) -> None:
+    """Exit unless a complete replay has repeated the run of `token`."""
+    # An added invariant that fails ends the run early. Its verdict matters more than the digest.
+    has_added_plugins = len(token.scenario.plugins) > len(token.plugins)
+    if outcome.digest == token.digest or (has_added_plugins and outcome.violations):
+        return
+    origin = f"the token was created by build {token.build} with Python {token.python}"
+    click.echo(
+        f"the replay diverged: expected digest {token.digest}, got {outcome.digest}; "
+        + (needs_text(maker) if maker else origin),
+        err=True,
+    )
+    sys.exit(EXIT_CODES["unknown"])
+
+
+def _require_same_run(token: Token, maker: str, jobs: int = 1) -> None:
+    """Exit if another release made a run, and this one does not repeat it."""
+    if maker:
+        outcome, _ = _simulate(token.scenario, token.seed, jobs=jobs)
+        _interrupts().exit_if_caught()
+        _exit_if_diverged(token, maker, outcome)
 
 
 @click.group(cls=_Commands, context_settings={"help_option_names": ["-h", "--help"]})
@@ -267,7 +302,7 @@ def replay(  # noqa: PLR0917  (one parameter per option)
 
     In place of TOKEN, you can give the directory that `netsim run` has saved.
     """
-    parsed = _load_token(token, seed, plugins)
+    parsed, maker = _load_token(token, seed, plugins)
     with _usage_errors(ValueError):
         until_ms = None if until is None else _parse_time_ms(until)
     if not 0 <= table < parsed.scenario.table_count:
@@ -277,6 +312,8 @@ def replay(  # noqa: PLR0917  (one parameter per option)
     hosts = parsed.scenario.table_size + parsed.scenario.nodes.newcomers
     if node is not None and node >= hosts:
         raise _UsageError(f"there is no node {node}; the last is {hosts - 1}")
+    if until_ms is not None:  # A part of a run has no digest.
+        _require_same_run(parsed, maker, jobs)
     if record is not None:
         if parsed.scenario.tier == "process":
             raise _UsageError(
@@ -284,7 +321,7 @@ def replay(  # noqa: PLR0917  (one parameter per option)
             )
         _prepare_directory(record, "--record")
         # The nodes would resume from the stores in it, and delete its old recordings.
-        if any(record.iterdir()):
+        if list_directory(record):
             raise _UsageError(f"{record} is not empty; --record needs a new or empty directory")
         if parsed.scenario.tier == "core":
             record_table(parsed.scenario, parsed.seed, table, record, until_ms)
@@ -303,15 +340,8 @@ def replay(  # noqa: PLR0917  (one parameter per option)
         _print_node(finished, table, node)
     _print_outcome(outcome, as_json=as_json, extra={"same": is_reproduced})
     _interrupts().exit_if_caught()
-    # An added invariant that fails ends the run early. Its verdict matters more than the digest.
-    has_added_plugins = len(parsed.scenario.plugins) > len(parsed.plugins)
-    if not is_reproduced and not (has_added_plugins and outcome.violations):
-        click.echo(
-            f"the replay diverged: expected digest {parsed.digest}, got {outcome.digest}; the "
-            f"token was created at commit {parsed.commit} with Python {parsed.python}",
-            err=True,
-        )
-        sys.exit(EXIT_CODES["unknown"])
+    if until_ms is None:
+        _exit_if_diverged(parsed, maker, outcome)
     if until_ms is None and is_reproduced and not as_json:
         click.echo("  the digest matches the original run")
     sys.exit(EXIT_CODES[outcome.verdict])
@@ -413,8 +443,9 @@ def shrink_run(  # noqa: PLR0917  (one parameter per option)
     """
     from netsim.runner.shrink import shrink
 
-    parsed = _load_token(token, seed, plugins)
+    parsed, maker = _load_token(token, seed, plugins)
     _prepare_directory(out, "--out")
+    _require_same_run(parsed, maker)
 
     def print_progress(text: str) -> None:
         if not as_json:

@@ -18,6 +18,7 @@ from netsim.runner.artifacts import (
     failed_run_name,
     format_command,
 )
+from netsim.runner.releases import maker_of_result, needs_text
 from netsim.runner.sweep_report import VERDICT_TEXTS, Summary, format_sweep, render_sweep
 from netsim.scenario import schema as s
 from netsim.scenario.parse import parse_scenario
@@ -61,8 +62,8 @@ def report_on(directory: Path) -> str:
     result = _read_result(directory)
     if "seeds" not in result:
         return str(write_report(directory))
-    with _reading(directory, "sweep of this version of netsim"):
-        sweep, runs = msgspec.convert(result, Summary), dict[str, str]()
+    with _reading(directory, "sweep", _other_maker(result)):
+        sweep, runs = msgspec.convert(result | {"note": _note(result)}, Summary), dict[str, str]()
         for failure in sweep.failures:
             if failure.token and (directory / (name := failed_run_name(failure.token))).is_dir():
                 runs.setdefault(failure.rule, name)
@@ -85,6 +86,22 @@ def token_of_run(directory: Path) -> str:
     return str(result.get("token", ""))
 
 
+def maker_of_saved(directory: Path) -> str:
+    """Name the release that saved a run or sweep, unless it is this one. Raises `ReportError`."""
+    return maker_of_result(_read_result(directory))
+
+
+def _other_maker(result: dict[str, object]) -> str:
+    """Like `maker_of_result`, but "" for a file that netsim has not written."""
+    return maker_of_result(result) if "verdict" in result else ""
+
+
+def _note(result: dict[str, object]) -> str:
+    """Return a result's note, which 0.5.0 did not always write, and name any other release."""
+    maker = maker_of_result(result)
+    return "; ".join(filter(None, (str(result.get("note", "")), maker and needs_text(maker))))
+
+
 def _read_result(directory: Path) -> dict[str, object]:
     with _reading(directory, "run or sweep"):
         return msgspec.json.decode(_read_json(directory / RESULT_FILE), type=dict[str, object])
@@ -97,15 +114,19 @@ def write_report(directory: Path) -> Path:
         ReportError: A file of the run is missing, unreadable or too large.
         OperatorError: The report cannot be written.
     """
-    with _reading(directory, "run"):
-        html = render_report(_read_report(directory))
+    result = _read_result(directory)
+    with _reading(directory, "run", _other_maker(result)):
+        html = render_report(_read_report(directory, result))
     write_file(directory / REPORT_FILE, html, replace=True)
     return directory / REPORT_FILE
 
 
 @contextmanager
-def _reading(directory: Path, content: str) -> Iterator[None]:
-    """Limit the memory for reading a saved `content`, and turn any failure into a `ReportError`."""
+def _reading(directory: Path, content: str, maker: str = "") -> Iterator[None]:
+    """Limit the memory for reading a saved `content`, and turn any failure into a `ReportError`.
+
+    `maker` names the release that saved it, if that is another one.
+    """
     try:
         with limit_memory(MEMORY_BYTES_MAX):
             yield
@@ -115,6 +136,11 @@ def _reading(directory: Path, content: str) -> Iterator[None]:
             f"{MEMORY_BYTES_MAX >> 20} MiB"
         ) from None
     except (OSError, ValueError, RecursionError, s.ScenarioError) as error:
+        if maker and not isinstance(error, OSError):
+            raise ReportError(
+                f"this version cannot read the {content} in {directory} ({error}): open it with "
+                f"{maker}, which saved it"
+            ) from None
         raise ReportError(f"{directory} does not contain a saved {content}: {error}") from None
 
 
@@ -126,18 +152,18 @@ def _read_json(path: Path) -> bytes:
     return content
 
 
-def _read_report(directory: Path) -> Report:
+def _read_report(directory: Path, result: dict[str, object]) -> Report:
     """Build the report of a saved run.
 
     It shows the tables of the first `TABLES_MAX` violations. If there is no violation, it shows the
     run's first table.
     """
-    # The run may be someone else's, so the type of every value is checked.
-    outcome = msgspec.json.decode(_read_json(directory / RESULT_FILE), type=Outcome)
-    if not TOKEN_PATTERN.fullmatch(outcome.token):  # The report offers it as a shell command.
-        raise ValueError(f"{RESULT_FILE} has an invalid replay token")
     with open_regular(directory / SCENARIO_FILE) as file:
         scenario = parse_scenario(decode_text(file.read(s.SCENARIO_CHARS_MAX + 1)))
+    # The run may be someone else's, so the type of every value is checked. 0.5.0 saved no tier.
+    outcome = msgspec.convert({"tier": scenario.tier} | result | {"note": _note(result)}, Outcome)
+    if not TOKEN_PATTERN.fullmatch(outcome.token):  # The report offers it as a shell command.
+        raise ValueError(f"{RESULT_FILE} has an invalid replay token")
     traffic = msgspec.json.decode(
         _read_json(directory / TRAFFIC_FILE), type=dict[int, MessageStatistics]
     )

@@ -24,6 +24,7 @@ from netsim.scenario.resolve import FaultRequest, resolve_requests
 from netsim.scenario.schema import Scenario
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import FaultRecord, Outcome, Run, TableResult, TablesInterrupt
+from node import __version__
 from node.errors import OperatorError
 from node.system import IS_WINDOWS
 
@@ -275,7 +276,8 @@ def current_commit() -> str:
 
 
 def make_token(scenario: Scenario, seed: int, digest: str) -> str:
-    """Return a run's replay token: scenario, seed, commit, Python version, digest and plug-ins."""
+    """Return a run's replay token: scenario, seed, build, Python version, digest and plug-ins."""
     python = ".".join(platform.python_version_tuple()[:2])
-    token = f"netsim1:{encode_scenario(scenario)}:{seed}:{current_commit()}:{python}:{digest}"
+    build = f"{__version__}-{current_commit()}".rstrip("-")
+    token = f"netsim1:{encode_scenario(scenario)}:{seed}:{build}:{python}:{digest}"
     return token + "".join(f":{plugin.name}.{plugin.digest}" for plugin in scenario.plugins)

@@ -54,6 +54,7 @@ from netsim.scenario.plugin_file import PluginError
 from netsim.scenario.reachable import reachable_counters
 from netsim.scenario.schema import Scenario
 from netsim.scenario.toml_format import format_scenario
+from node import __version__
 from node.errors import OperatorError
 from node.views.fairness import chi_square
 
@@ -232,6 +233,7 @@ class Sweep:
         unreached = sorted(n for n in reachable_counters(self.scenario) if not counters.get(n))
         return {
             "name": self.scenario.name,
+            "release": __version__,
             "tier": self.scenario.tier,
             "note": self.scenario.tier_note,
             "verdict": self.verdict,

@@ -1,7 +1,8 @@
 """Replay tokens: single-line strings that contain everything needed to repeat a run.
 
-The fields are `netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST`, and then one field `FILE.HASH` for each
-plug-in. A token identifies plug-ins, but never contains code.
+The fields are `netsim1:SCENARIO:SEED:BUILD:PYTHON:DIGEST`, and then one field `FILE.HASH` for each
+plug-in. `BUILD` is the release, and in a checkout also `-COMMIT`. A token identifies plug-ins, but
+never contains code.
 """
 
 import base64
@@ -32,13 +33,13 @@ class TokenError(OperatorError):
 class Token(msgspec.Struct, frozen=True, kw_only=True):
     """A parsed replay token.
 
-    `commit` and `python` identify the code and interpreter version of the original run, and
+    `build` and `python` identify the code and interpreter version of the original run, and
     `digest` is the hash of its trace. `plugins` maps the file name of each plug-in to its hash.
     """
 
     scenario: Scenario
     seed: int
-    commit: str
+    build: str
     python: str
     digest: str
     plugins: Mapping[str, str]
@@ -83,9 +84,9 @@ def parse_token(text: str) -> Token:
     if len(parts) < 6 or parts[0] != PREFIX or not "".join(parts).isprintable():
         raise TokenError(
             f"{text[:40]!r} is neither a directory nor a token; "
-            "a token is netsim1:SCENARIO:SEED:COMMIT:PYTHON:DIGEST"
+            "a token is netsim1:SCENARIO:SEED:BUILD:PYTHON:DIGEST"
         )
-    _, scenario_field, seed, commit, python, digest, *plugins = parts
+    _, scenario_field, seed, build, python, digest, *plugins = parts
     for field in plugins:
         if not re.fullmatch(rf"{NAME_PATTERN}\.[0-9a-f]+", field, re.ASCII):
             raise TokenError(f"{field[:80]!r} is not the name and hash of a plug-in")
@@ -94,7 +95,7 @@ def parse_token(text: str) -> Token:
     return Token(
         scenario=_decode_scenario(scenario_field),
         seed=int(seed),
-        commit=commit,
+        build=build,
         python=python,
         digest=digest,
         plugins=dict(field.rsplit(".", 1) for field in plugins),

@@ -203,7 +203,7 @@ def test_sweep_that_was_stopped_before_its_first_result_has_a_report(tmp_path: P
         (b'{"seeds": ', "a saved run or sweep"),
         (b"SQLite format 3\0\xff", "a saved run or sweep"),
         (b"[]", "a saved run or sweep"),
-        (b'{"seeds": 1}', "a saved sweep of this version"),
+        (b'{"seeds": 1}', "a saved sweep"),
     ],
 )
 def test_other_files_are_refused(content: bytes | None, reason: str, tmp_path: Path) -> None:
