@@ -14,6 +14,7 @@ from consensus.protocol.effects import Committed, Send
 from consensus.protocol.messages import Certificate, FrameType, gossiped_actions
 from consensus.vss.reveal import RevealPayload
 from node.analysis.bet_delays import DelayTracker, delay_lines
+from node.analysis.bet_transcript import explain_without_replay
 from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording, Step
 from node.analysis.tables import SHORT_ID_CHARS
@@ -29,6 +30,7 @@ from node.proofs.receipt import ExecutedOperation, find_operation, operation_tex
 from node.recording.entries import InputKind
 from node.recording.notes import Moved
 from node.recording.playback import submission_of
+from node.recording.ring_buffer import Gap
 from node.replica.effects import BlockExecuted
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
@@ -39,37 +41,44 @@ _Blocks = Iterator[tuple[Committed, BlockResult, Replica]]
 """The executed blocks of a replay, each with the replica that executed it."""
 
 
-def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> list[str]:
+def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> tuple[list[str], list[str]]:
     """Return the timeline of a bet, one event per line, and then where it spent its time.
 
     The timeline comes from one recording: that of the player's own node, if it is among `sources`,
-    because only that node saw the submission.
+    because only that node saw the submission. If no recording can be replayed to the end of the
+    bet, the second result has the reasons.
 
     Raises:
         OperatorError: No recording contains the bet.
     """
-    timeline = next(filter(None, (_follow_bet(source, bet_id) for source in sources)), None)
+    gaps: list[str] = []
+    timeline = next(filter(None, (_follow_bet(source, bet_id, gaps) for source in sources)), None)
     if timeline is None:
-        raise OperatorError(
-            f"block {bet_id.height} is not in this recording: `bitcraps prove --list` shows "
-            "the bet ids"
-        )
+        gaps = [*dict.fromkeys(gaps)]
+        if lines := gaps and explain_without_replay(sources, bet_id):
+            return lines, gaps
+        where = "the readable parts of " * bool(gaps) + "this recording"
+        hint = "`bitcraps prove --list` shows the bet ids"
+        raise OperatorError("; ".join([f"block {bet_id.height} is not in {where}: {hint}", *gaps]))
     for source in sources:
         if not timeline.is_own and timeline.player in source.slots:
-            timeline = _follow_bet(source, bet_id) or timeline
+            timeline = _follow_bet(source, bet_id, gaps) or timeline
     (report,) = node_reports([timeline.source])
     return [
         f"{format_date(timeline.final_ms)}, as seen by {timeline.observer}'s node:",
         *timeline.lines,
         *delay_lines(timeline.delays.phases, report.stalls, sources),
-    ]
+    ], []
 
 
-def _follow_bet(source: Recording, bet_id: BetId) -> _BetTimeline | None:
-    """Replay a recording until the bet is decided. Return None if it lacks the bet's block."""
+def _follow_bet(source: Recording, bet_id: BetId, gaps: list[str]) -> _BetTimeline | None:
+    """Replay a recording until the bet is decided, or else add to `gaps` and return None."""
     timeline = _BetTimeline(source, bet_id)
     timeline.follow()
-    return timeline if timeline.lines else None
+    if timeline.lines and not timeline.is_cut_off:
+        return timeline
+    gaps += timeline.gaps
+    return None
 
 
 class _BetTimeline:
@@ -84,6 +93,9 @@ class _BetTimeline:
         """The slot of the player who placed the bet."""
         self.is_own = False
         """True if the recording comes from the node of the player who placed the bet."""
+        self.gaps: list[str] = []
+        self.is_cut_off = False
+        """True if one of `gaps` came while the bet was open."""
         self.observer = "a new player"
         self.delays = DelayTracker(bet_id.height)
         self._bet_id = bet_id
@@ -110,7 +122,14 @@ class _BetTimeline:
     def _replay(self) -> _Blocks:
         """Yield each executed block, and note the inputs between them."""
         block = None
-        for step in (item for item in self.source.replay() if isinstance(item, Step)):
+        for step in self.source.replay():
+            if isinstance(step, Gap):
+                self.gaps.append(step.text)
+                self.is_cut_off = bool(self.lines)
+            if self.is_cut_off:
+                return
+            if not isinstance(step, Step):
+                continue
             self._record_input(step)
             for effect in step.effects:
                 if isinstance(effect, Send):

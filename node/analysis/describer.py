@@ -2,7 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 from consensus.crypto.signing import Envelope, parse_envelope
 from consensus.encoding import DecodeError, decode_as
@@ -37,6 +37,7 @@ from node.views.wording import plural
 
 HASH_CHARS = 8
 """Hex digits shown of a block hash: enough to distinguish the blocks of one play session."""
+BetOperation: TypeAlias = PlaceBet | PlaceBets | Reduce | TakeDown | Working
 
 
 class MessageInfo(NamedTuple):
@@ -67,8 +68,8 @@ class Describer:
 
         While this is None, no bet is described.
         """
-        # Height of each proposed block by hash, because a vote contains only the hash.
-        self._heights: dict[bytes, int] = {}
+        self.heights: dict[bytes, int] = {}
+        """The height of each proposed block by hash, because a vote contains only the hash."""
 
     def message(self, frame: bytes) -> MessageInfo:
         """Describe any frame. One that cannot be decoded has the kind `malformed`."""
@@ -78,9 +79,9 @@ class Describer:
         except DecodeError as error:
             return MessageInfo("malformed", str(error), 0, 0)
         if digest and block:
-            self._heights[digest] = block
+            self.heights[digest] = block
         kind = FrameType.PROPOSAL if frame_type is FrameType.DRAFT else frame_type
-        return MessageInfo(kind.name.lower(), text, view, self._heights.get(digest, block))
+        return MessageInfo(kind.name.lower(), text, view, self.heights.get(digest, block))
 
     def play(self, body: Body, result: BlockResult) -> Iterator[tuple[str, int, str]]:
         """Yield (kind, player's slot, text) for each game event in a block.
@@ -94,7 +95,7 @@ class Describer:
         rules, names = _rules_and_names(self.replica)
         bets: dict[int, list[str]] = defaultdict(list)
         for done in operations_of(body, result):
-            if isinstance(done.operation, PlaceBet | PlaceBets | Reduce | TakeDown | Working):
+            if isinstance(done.operation, BetOperation):
                 refusal = (
                     f" (refused: {describe(done.receipt, rules)})" if done.receipt.code else ""
                 )

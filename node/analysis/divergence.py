@@ -16,8 +16,11 @@ from consensus.crypto.signing import Domain
 from consensus.encoding import DecodeError
 from consensus.protocol.effects import Committed
 from consensus.protocol.messages import VoteKind, parse_vote
-from node.analysis.sources import Divergence, Recording, Step
+from node import __version__
+from node.analysis.sources import Divergence, Recording, RunStarted, Step, Transcribed
+from node.analysis.summary import gap_line
 from node.analysis.timeline import TimelineBuilder, TimelineEvent, format_event
+from node.analysis.transcript import SeenBlock
 from node.errors import OperatorError
 from node.recording.entries import TIME_MS_MAX
 from node.recording.ring_buffer import Gap
@@ -37,13 +40,13 @@ class _NodeHistory:
     name: str = "?"
     names: Sequence[str] = ()
     blocks: dict[int, tuple[str, str]] = field(default_factory=dict)
-    """Block hash and state root by height, in hexadecimal."""
+    """Block hash and state root by height, in hexadecimal. Only a replay gives the root."""
     divergence: str = ""
     """Describes where the replay with the current code first differs from the recording, or ""."""
     divergence_ms: int = 0
     last_events: deque[TimelineEvent] = field(default_factory=lambda: deque(maxlen=CONTEXT_EVENTS))
     """The last events before the replay stopped."""
-    gaps: list[str] = field(default_factory=list)
+    gaps: list[Gap] = field(default_factory=list)
 
     def event_lines(self) -> list[str]:
         return [format_event(event, self.names) for event in self.last_events]
@@ -54,6 +57,8 @@ class Comparison(msgspec.Struct, frozen=True):
 
     is_same: bool
     lines: tuple[str, ...]
+    is_complete: bool = True
+    """False if the nodes agree only as far as their recordings can be read and replayed."""
 
 
 def compare(sources: Sequence[Recording]) -> Comparison:
@@ -77,17 +82,19 @@ def compare(sources: Sequence[Recording]) -> Comparison:
         return Comparison(False, (first.divergence, *event_lines))
     for height in sorted({height for history in histories for height in history.blocks}):
         with_block = [history for history in histories if height in history.blocks]
-        if len({history.blocks[height] for history in with_block}) > 1:
+        if len({history.blocks[height][0] for history in with_block}) > 1:
             return Comparison(False, tuple(_difference_lines(height, with_block)))
-    return Comparison(True, _agreement_lines(histories))
+    return Comparison(True, _agreement_lines(histories), not any(each.gaps for each in histories))
 
 
 def _agreement_lines(histories: Sequence[_NodeHistory]) -> tuple[str, ...]:
     """Report up to which height every node agrees with the node that has the most blocks."""
     longest = max(histories, key=lambda history: len(history.blocks))
-    gap_lines = [
-        f"gap in {history.name}'s recording: {gap}" for history in histories for gap in history.gaps
-    ]
+    gap_lines = dict.fromkeys(
+        f"gap in {history.name}'s recording: {gap.text}" if gap.location else gap_line(gap.text)
+        for history in histories
+        for gap in history.gaps
+    )
     heights = []
     for history in histories:
         common_heights = history.blocks.keys() & longest.blocks.keys()
@@ -101,8 +108,10 @@ def _agreement_lines(histories: Sequence[_NodeHistory]) -> tuple[str, ...]:
     heights_line = "; ".join(
         f"{history.name} is at block {max(history.blocks)}" for history in histories
     )
+    is_replayed = all(root for history in histories for _, root in history.blocks.values())
+    agreement = "made identical decisions" if is_replayed else "have the same final blocks"
     return (
-        f"{node_names} made identical decisions up to block {min(heights)}",
+        f"{node_names} {agreement} up to block {min(heights)}",
         heights_line,
         *gap_lines,
     )
@@ -111,23 +120,31 @@ def _agreement_lines(histories: Sequence[_NodeHistory]) -> tuple[str, ...]:
 def _replay_history(
     source: Recording, until_height: int | None = None, until_ms: int = TIME_MS_MAX
 ) -> _NodeHistory:
-    """Replay a recording, stopping at a divergence or at the given height or time."""
-    history, builder = _NodeHistory(source), TimelineBuilder()
+    """Replay a recording, stopping at a divergence or at the given height or time.
+
+    Another release may decide differently without a fault, so its divergence is only a gap.
+    """
+    history, builder, is_same_release = _NodeHistory(source), TimelineBuilder(), True
     for item in source.replay(until_ms):
         history.last_events.extend(builder.events(item))
-        if isinstance(item, Divergence):
+        if isinstance(item, RunStarted):
+            is_same_release = item.start.version == __version__
+        if isinstance(item, Divergence) and is_same_release:
             history.divergence = _describe_divergence(item, builder.name)
             history.divergence_ms = item.entry.wall_ms
             break
         if isinstance(item, Gap):
-            history.gaps.append(item.text)
+            history.gaps.append(item)
         if isinstance(item, Step):
             for effect in item.effects:
                 if isinstance(effect, Committed):
                     root = effect.header.state_root
                     history.blocks[effect.height] = effect.hash.hex(), root.hex()
-            if until_height in history.blocks:
-                break
+        for block in item.findings if isinstance(item, Transcribed) else ():
+            if isinstance(block, SeenBlock) and block.body is not None:
+                history.blocks[block.height] = block.hash.hex(), ""
+        if until_height in history.blocks:
+            break
     history.name, history.names = builder.name, builder.names
     return history
 
@@ -137,7 +154,8 @@ def _difference_lines(height: int, histories: Sequence[_NodeHistory]) -> list[st
     lines = [f"the first block that differs is {height}"]
     for history in histories:
         block_hash, root = history.blocks[height]
-        lines.append(f"{history.name}: block {block_hash[:16]}, state root {root[:16]}")
+        state = f", state root {root[:16]}" * bool(root)
+        lines.append(f"{history.name}: block {block_hash[:16]}{state}")
         lines += _replay_history(history.source, height).event_lines()
     return lines
 

@@ -6,7 +6,7 @@ round trip. If they still place a receipt before its send, the receipt is held b
 
 import heapq
 from collections import Counter, defaultdict, deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
 from pathlib import Path
 from zlib import decompress
@@ -15,6 +15,7 @@ from msgspec.msgpack import decode
 
 from node.analysis.run_cache import map_runs_cached
 from node.analysis.sources import Recording
+from node.analysis.stored_dice import StoredDice
 from node.analysis.tables import RecordedTable, tail_replays
 from node.analysis.timeline import (
     EventFilter,
@@ -30,8 +31,12 @@ class UnknownPeerError(OperatorError):
     """An event filter names a player who is not at the table."""
 
 
+def _ignore(_gap: str) -> None:
+    pass
+
+
 def events_of_tables(
-    tables: Sequence[RecordedTable], event_filter: EventFilter
+    tables: Sequence[RecordedTable], event_filter: EventFilter, on_gap: Callable[[str], None]
 ) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
     """Yield the `merged_events` of one table after another.
 
@@ -41,7 +46,7 @@ def events_of_tables(
     misses = 0
     for table in tables:
         try:
-            yield from merged_events(table.sources, event_filter)
+            yield from merged_events(table.sources, event_filter, on_gap)
         except UnknownPeerError:
             misses += 1
             if misses == len(tables):
@@ -49,9 +54,11 @@ def events_of_tables(
 
 
 def merged_events(
-    sources: Sequence[Recording], event_filter: EventFilter
+    sources: Sequence[Recording], event_filter: EventFilter, on_gap: Callable[[str], None] = _ignore
 ) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
     """Yield the events that match a filter, each with the members' names by slot.
+
+    `on_gap` receives the text of each part in the filter's period that cannot be read or replayed.
 
     Raises:
         UnknownPeerError: The filter's peer is not a member.
@@ -64,12 +71,16 @@ def merged_events(
     with closing(encoded_runs):
         for index, node_runs in enumerate(runs):
             slot, events = -index - 1, list[TimelineEvent]()
+            with_stored_dice = StoredDice(sources[index]).added_to
             for run in node_runs:
                 run_events = decode(decompress(next(encoded_runs)), type=RunEvents)
                 names = max(names, run_events.names, key=len)
                 if run_events.slot is not None:
                     slot = run_events.slot
-                selected = run_events.select(event_filter, run.clock)
+                for ms, text in run_events.gaps:
+                    if run.clock.correct(ms) <= event_filter.until_ms:
+                        on_gap(text)
+                selected = with_stored_dice(run_events.select(event_filter, run.clock))
                 if len(sources) == 1:
                     yield from ((event, names) for event in selected)
                 else:

@@ -47,7 +47,8 @@ def trace_events(
             peer_name = "all" if event.peer < 0 else name_at(names, event.peer)
             text = f"{event.direction} {peer_name}: {event.text}"
             yield _bar(event.kind, process, TRACKS["message"], now_us, MESSAGE_US, text)
-            yield from _arrow(event, names, process, now_us)
+            if event.node in names:  # A node that is not yet a member has no slot.
+                yield from _arrow(event, names, process, now_us)
 
 
 def _arrow(

@@ -1,7 +1,7 @@
 """Convert the recordings of a table's nodes to the contents of an HTML report."""
 
 from collections import deque
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 
 from node.analysis.event_log import LOST, UNKNOWN, EventLog, TraceEvent
@@ -9,11 +9,11 @@ from node.analysis.html_report import MESSAGES_MAX, Period, Report, TableReport
 from node.analysis.incidents import Incident
 from node.analysis.merge import Transmission, merged_events
 from node.analysis.own_warnings import Quote
-from node.analysis.sources import Recording
 from node.analysis.stalls import SharedStall
 from node.analysis.summary import (
     RecordingSummary,
     count_text,
+    gap_line,
     incident_text,
     lost_text,
     quote_text,
@@ -48,9 +48,11 @@ def report_of_recordings(
         OperatorError: Nothing readable was recorded in that range.
     """
     session = summarize_session(tables, since_ms, until_ms)
-    reports, notes, count = {}, [], len(session.tables)
+    reports, notes, count, gaps = {}, [], len(session.tables), [*session.gaps]
     for number, (table, summary) in enumerate(session.tables, 1):
-        reports[number], table_notes = _table_report(table.sources, summary, since_ms, until_ms)
+        event_filter = EventFilter(since_ms=since_ms, until_ms=until_ms)
+        events = merged_events(table.sources, event_filter, lambda gap: gaps.append(gap_line(gap)))
+        reports[number], table_notes = _table_report(events, summary, since_ms)
         if count > 1:
             verdict = " had problems" * summary.has_problems
             notes.append(f"Table {number}{verdict}: {'; '.join(summary.header)}")
@@ -58,7 +60,7 @@ def report_of_recordings(
     title, description = session.tables[0][1].header
     if count > 1:
         title, description = f"A play session at {count} tables", f"The first: {title}"
-    has_problems, is_complete = session.has_problems, not session.gaps
+    has_problems, is_complete = session.has_problems, not (gaps or session.is_inconclusive)
     return Report(
         title=title,
         description=description,
@@ -68,15 +70,15 @@ def report_of_recordings(
         ),
         facts=(),
         tables=reports,
-        missing=session.gaps,
+        missing=[*dict.fromkeys(gaps)],
         notes=notes,
     )
 
 
 def _table_report(
-    sources: Sequence[Recording], summary: RecordingSummary, since_ms: int, until_ms: int
+    events: Iterable[tuple[TimelineEvent, Sequence[str]]], summary: RecordingSummary, since_ms: int
 ) -> tuple[TableReport, list[str]]:
-    """Replay the recordings of one table, and return its part of the report and notes about it."""
+    """Return one table's part of the report, and notes about it."""
     runs = [(node.me, run) for node in summary.table.reports for run in node.runs]
     start_ms = max(min(run.since_ms for _, run in runs), since_ms)
     end_ms = max(run.until_ms for _, run in runs)
@@ -86,7 +88,7 @@ def _table_report(
             first_ms, last_ms = spans.get(slot, (run.since_ms, run.until_ms))
             spans[slot] = min(first_ms, run.since_ms), max(last_ms, run.until_ms)
     converter = _TimelineConverter(start_ms, spans)
-    for event, names in merged_events(sources, EventFilter(since_ms=since_ms, until_ms=until_ms)):
+    for event, names in events:
         if event.node in names:  # A node that is not yet a member has no lane.
             converter.add(event, names)
     log = converter.finish()
@@ -164,10 +166,13 @@ class _TimelineConverter:
         self._in_flight: dict[Transmission, list[_Message]] = {}
         self._link_up_ms: dict[tuple[int, int], int] = {}
         self._seen: set[tuple[int, int, str, int, str]] = set()
+        self._is_replayed: dict[int, bool] = {}  # For each node's latest event.
+        self._witnesses: dict[tuple[str, int], TimelineEvent] = {}  # By kind and block.
 
     def add(self, event: TimelineEvent, names: Sequence[str]) -> None:
         """Add one timeline event to the event log. Events must be added in causal order."""
         slot = names.index(event.node)
+        self._is_replayed[slot] = event.is_replayed
         if event.direction == ">":
             for peer in sorted(self.nodes - {slot}) if event.peer < 0 else (event.peer,):
                 self._add_send(event, (slot, peer, event.frame_hash))
@@ -192,7 +197,9 @@ class _TimelineConverter:
 
     def _add_send(self, event: TimelineEvent, transmission: Transmission) -> None:
         is_recorded = self._is_recorded(transmission[1], event.ms, LAST_MESSAGES_MS)
-        message = _Message(event, transmission, LOST if is_recorded else UNKNOWN)
+        message = _Message(
+            event, transmission, LOST if is_recorded and event.is_replayed else UNKNOWN
+        )
         self._recent.append(message)
         self._in_flight.setdefault(transmission, []).append(message)
 
@@ -203,7 +210,7 @@ class _TimelineConverter:
             index = next((i for i, copy in enumerate(copies) if copy.event.ms >= up_ms), 0)
             message = copies.pop(index)
             message.arrival_ms = max(event.ms, message.event.ms)
-        elif not self._is_recorded(event.peer, event.ms):
+        elif not (self._is_recorded(event.peer, event.ms) and self._is_replayed.get(event.peer)):
             self._recent.append(_Message(event, transmission, UNKNOWN))
 
     def _log_oldest_message(self) -> None:
@@ -225,8 +232,15 @@ class _TimelineConverter:
         match event.kind:
             case "final":
                 host, text = -1, f"{event.block} view {event.view}"
-            case "view-change" | "conviction" | "bet" | "betting-closed" | "roll":
+            case "view-change" | "conviction":
                 host = event.peer
+            case "bet" | "betting-closed" | "roll":
+                host, first = (
+                    event.peer,
+                    self._witnesses.setdefault((event.kind, event.block), event),
+                )
+                if first.node != event.node and not (first.is_replayed and event.is_replayed):
+                    return  # Without a replay, the same event can have another text.
             case _:
                 # A peer can cause an event with every frame, so keep one copy for each second.
                 second = event.ms // 1_000

@@ -17,10 +17,11 @@ from pathlib import Path
 
 import msgspec
 
+from node import __version__
 from node.analysis.periods import split_where
-from node.errors import OperatorError
+from node.errors import OperatorError, printable_line
 from node.recording.entries import INPUT, RUN_REPORT, RUN_START, Entry, RunReportEntry
-from node.recording.ring_buffer import Gap, RingReader, RingSegment, is_late
+from node.recording.ring_buffer import Gap, LayoutGap, RingReader, RingSegment, is_late, release_in
 from node.recording.run_summary import RunReport, is_valid_report
 from node.storage.files import write_file
 from node.system import user_directory
@@ -41,6 +42,8 @@ REPORT_BYTES_MAX = 1 << 20
 Decoding a report may take 100 times its size in memory.
 """
 CHECKSUM_BYTES = 16
+RELEASE_CHARS_MAX = 40
+"""The length to which the version in a recording is cut for a message. It may be forged."""
 PARALLEL_BYTES_MIN = 2 << 20
 """Below this total size, replaying in one process is faster than starting worker processes."""
 
@@ -63,13 +66,32 @@ class RecordedRun(msgspec.Struct, frozen=True):
         """Total size of the run's segments in bytes."""
         return sum(segment.size for segment in self.segments)
 
+    @property
+    def release(self) -> str:
+        """The version of BitCraps that recorded the run, or "" if the run's start is missing."""
+        return next(map(release_in, self.segments), "")
+
     def read(self) -> Iterator[Entry | Gap]:
         """Yield the run's entries and gaps in order."""
+        layout_gap = None
         for part in self.parts:
-            if isinstance(part, Gap):
-                yield part
-            else:
-                yield from part.read()
+            for entry in (part,) if isinstance(part, Gap) else part.read():
+                if isinstance(entry, LayoutGap):
+                    yield (layout_gap := layout_gap or self._name_release(entry))
+                else:
+                    yield entry
+
+    def _name_release(self, gap: LayoutGap) -> LayoutGap:
+        if (release := self.release) in {"", __version__}:
+            return gap
+        maker = release_text(release)
+        return LayoutGap(
+            "", f"this version cannot read all of a recording of {maker}; open it with {maker}"
+        )
+
+    def last_reports(self) -> list[RunReport]:
+        """Return the last valid reports that the node saved, which may be of a part of the run."""
+        return next(filter(None, map(read_reports, reversed(self.segments))), [])
 
     def saved_reports(self) -> list[RunReport] | None:
         """Return the reports that the node saved for the whole run.
@@ -83,6 +105,11 @@ class RecordedRun(msgspec.Struct, frozen=True):
         while segments[-1].kind == INPUT and any(map(is_late, segments[-1].read())):
             segments.pop()
         return read_reports(segments[-1])
+
+
+def release_text(release: str) -> str:
+    """Name the program that recorded a run, given the version in the run's start."""
+    return f"BitCraps {printable_line(release[:RELEASE_CHARS_MAX])}"
 
 
 def read_reports(segment: RingSegment) -> list[RunReport] | None:

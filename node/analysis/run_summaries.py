@@ -33,7 +33,7 @@ def node_reports(
         for run in source.runs(since_ms, until_ms):
             replayed = run.reports
             if run.is_cut_by(since_ms, until_ms):
-                replayed = replay_reports(run.read(until_ms), run.clock, since_ms)
+                replayed = replay_reports(run.recorded, run.read(until_ms), run.clock, since_ms)
             for run_report in map(run.clock.correct_report, replayed.run_reports):
                 if since_ms <= run_report.first[1] and run_report.last[1] <= until_ms:
                     _append_run(report, run_report, last)

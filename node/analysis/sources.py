@@ -6,7 +6,7 @@ A `Recording` takes and returns times on the common timeline of `node/analysis/c
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import cached_property
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 from typing import TypeAlias
 
@@ -15,16 +15,19 @@ from msgspec.msgpack import decode, encode
 from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType, Message, parse_frame
+from node import __version__
 from node.analysis.bundle import RUNNING_FILE, open_bundle
 from node.analysis.clocks import RunClock, run_clocks
 from node.analysis.periods import Period
-from node.analysis.run_cache import RecordedRun, map_runs_cached, runs_of
+from node.analysis.run_cache import RecordedRun, map_runs_cached, release_text, runs_of
+from node.analysis.transcript import Finding, Transcript
+from node.analysis.transcript_report import TranscriptObserver
 from node.errors import OperatorError
 from node.recording.clock_log import SteadyClock
 from node.recording.entries import TIME_MS_MAX, Entry, Input, RunStart
 from node.recording.log_setup import LOG_FILE
 from node.recording.playback import Playback
-from node.recording.ring_buffer import RING_DIR, Gap, read_entries, ring_files
+from node.recording.ring_buffer import RING_DIR, Gap, LayoutGap, read_entries, ring_files
 from node.recording.run_summary import (
     LOST,
     PLAY_SESSION_GAP_MS,
@@ -33,8 +36,16 @@ from node.recording.run_summary import (
 )
 from node.replica.effects import ReplicaEffect
 from node.storage.config import DataDir
-from node.storage.files import exists, is_locked
-from node.time_format import format_time
+from node.storage.files import exists, is_locked, is_present, list_directory
+
+FOLDER_DEPTH_MAX = 2
+"""How far below a given path the data directories of nodes are looked for."""
+NOT_REPLAYED = (
+    "timeouts, refusals, payouts, the contents of a node's own blocks, the unsigned messages that "
+    "it sent, and the dice unless you give its data directory"
+)
+"""What only a replay shows."""
+NO_STALLS = "a node has not saved a summary of all that time, so stalls may be missing"
 
 
 class ReplayedReports(msgspec.Struct, array_like=True):
@@ -42,6 +53,8 @@ class ReplayedReports(msgspec.Struct, array_like=True):
 
     run_reports: list[RunReport]
     gaps: list[str]
+    is_transcribed: bool = False
+    """True if the run's start is readable, but this version cannot replay all of the run."""
 
 
 class TimedRun(msgspec.Struct, frozen=True):
@@ -123,7 +136,7 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
     @cached_property
     def _runs(self) -> list[TimedRun]:
         runs, _ = self._snapshot
-        saved_by_run = [None if self.force_replay else run.saved_reports() for run in runs]
+        saved_by_run = [None if self.force_replay else _sufficient_reports(run) for run in runs]
         unsaved = [run for run, saved in zip(runs, saved_by_run, strict=True) if saved is None]
         with closing(map_runs_cached("report", encode_replayed_reports, unsaved)) as replayed:
             reports = [
@@ -152,7 +165,8 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
         recordings.
         """
         for run in self.runs(0, until_ms):
-            yield from with_corrected_times(replay_entries(run.read(until_ms)), [run.clock])
+            items = replay_entries(run.read(until_ms), get_saved=run.recorded.last_reports)
+            yield from with_corrected_times(items, [run.clock])
 
     def runs(self, since_ms: int = 0, until_ms: int = TIME_MS_MAX) -> Iterator[TimedRun]:
         """Yield the runs that overlap a range of times, and those whose times are unknown."""
@@ -160,6 +174,18 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
             times = run.play_sessions
             if not times or (since_ms <= times[-1][1] and times[0][0] <= until_ms):
                 yield run
+
+
+def _sufficient_reports(run: RecordedRun) -> list[RunReport] | None:
+    """Return the reports that the node saved, unless only a replay can tell what else is missing.
+
+    That is the case for a run of another release whose start this version cannot restore.
+    """
+    saved = run.saved_reports()
+    if saved is None or run.release == __version__:
+        return saved
+    first = next(replay_entries(islice(run.read(), 1)), None)
+    return saved if isinstance(first, RunStarted) and first.playback else None
 
 
 def _play_session_times(run: RecordedRun) -> list[tuple[int, int]]:
@@ -224,17 +250,20 @@ def _sources_at(path: Path) -> list[Recording]:
     if not exists(path):
         raise OperatorError(f"{path} does not exist; give a node's data directory or a bundle")
     root = open_bundle(path) if path.is_file() else path
-    for directories in [root], root.glob("*/"), root.glob("*/*/"):
-        if sources := [*chain.from_iterable(map(recordings_of_node, sorted(directories)))]:
+    directories = [root]
+    for _ in range(FOLDER_DEPTH_MAX + 1):
+        if sources := [*chain.from_iterable(map(recordings_of_node, directories))]:
             return sources
+        contents = chain.from_iterable(map(list_directory, directories))
+        directories = [each for each in contents if is_present(each) and each.is_dir()]
     return []
 
 
 class RunStarted(msgspec.Struct, frozen=True):
-    """Marks the start of a recorded run during a replay, and holds the run's `Playback`."""
+    """Marks the start of a recorded run. `playback` is None if this version cannot restore it."""
 
     start: RunStart
-    playback: Playback
+    playback: Playback | None
 
 
 class Step(msgspec.Struct, frozen=True):
@@ -253,7 +282,19 @@ class Divergence(msgspec.Struct, frozen=True):
     error: Exception
 
 
-ReplayItem: TypeAlias = RunStarted | Step | Divergence | Gap
+class Transcribed(msgspec.Struct, frozen=True):
+    """Replay item: an input that cannot be replayed, and what it shows without a replay."""
+
+    transcript: Transcript
+    entry: Input
+    findings: Sequence[Finding]
+
+
+class ReplayGap(Gap, frozen=True):
+    """Says why the `Transcribed` inputs after it are not replayed, and what they therefore lack."""
+
+
+ReplayItem: TypeAlias = RunStarted | Step | Divergence | Transcribed | Gap
 """An item yielded by `replay_entries`."""
 CAUGHT_UP = Gap("the end", "not recorded yet")
 """Marks the current end of a growing recording. Unlike other gaps, it does not end a run."""
@@ -275,58 +316,96 @@ def with_corrected_times(
             correct = clock.input_corrector()
         yield (
             replace(item, entry=correct(item.entry))
-            if isinstance(item, Step | Divergence)
+            if isinstance(item, Step | Divergence | Transcribed)
             else item
         )
 
 
 def replay_entries(
-    entries: Iterable[Entry | Gap], before_input: Callable[[Input], None] = lambda _entry: None
+    entries: Iterable[Entry | Gap],
+    before_input: Callable[[Input], None] = lambda _entry: None,
+    get_saved: Callable[[], Sequence[RunReport]] = list,
 ) -> Iterator[ReplayItem]:
-    """Replay all runs of a recording. After a gap or divergence, skip to the next run.
+    """Replay all runs of a recording, and transcribe the inputs that this version cannot replay.
 
-    `before_input` is called before each input, while the replica is still in its previous state.
+    After a damaged part, skip to the next run.
+
+    Args:
+        entries: The recording.
+        before_input: Is called before each replayed input, while the replica is still in its
+            previous state.
+        get_saved: Returns the last reports that the node saved, if `entries` are a single run.
     """
-    playback: Playback | None = None
-    messages: list[tuple[FrameType, Message]] = []  # Those parsed during the current input.
-    skipped_ms: list[int] = []  # The times of the inputs since the replay of this run has stopped.
-    reason = ""  # Why it has stopped, unless a gap has already said so.
+    run: _RunReplay | None = None
+    for entry in entries:
+        if isinstance(entry, RunStart):
+            run = _RunReplay(entry, get_saved)
+            yield RunStarted(entry, run.playback)
+        elif isinstance(entry, Gap):
+            yield entry
+            if run and isinstance(entry, LayoutGap):
+                run.playback = None
+            elif entry is not CAUGHT_UP:
+                run = None
+        elif run:
+            if run.playback:
+                before_input(entry)
+            yield from run.items_of(entry)
 
-    def parse(data: bytes) -> tuple[FrameType, Message]:
-        messages.append(parse_frame(data))
-        return messages[-1]
 
-    for entry in chain(entries, [None]):
-        if entry is CAUGHT_UP:
-            yield CAUGHT_UP
-            continue
-        if not isinstance(entry, Input):
-            if skipped_ms and reason:
-                times = f"{format_time(skipped_ms[0])} to {format_time(skipped_ms[-1])}"
-                yield Gap(times, f"{len(skipped_ms):,} inputs cannot be replayed: {reason}")
-            playback, skipped_ms, reason = None, [], ""
-        elif playback is None:
-            skipped_ms.append(entry.wall_ms)
-        else:
-            before_input(entry)
+class _RunReplay:
+    """Replays one run for as long as that is possible, and transcribes the rest."""
+
+    def __init__(self, start: RunStart, get_saved: Callable[[], Sequence[RunReport]]) -> None:
+        self._start, self._get_saved = start, get_saved
+        self._messages: list[tuple[FrameType, Message]] = []  # Those parsed for the current input.
+        self._replayed: list[Input] = []  # A transcript has to catch up on them.
+        self._transcript: Transcript | None = None
+        self._has_diverged = False
+        self.playback: Playback | None = None
         try:
-            if isinstance(entry, Gap):
-                yield entry
-            elif isinstance(entry, RunStart):
-                playback = Playback(entry, parse)
-                yield RunStarted(entry, playback)
-            elif entry is not None and playback is not None:
-                messages = []
-                yield Step(playback, entry, playback.play(entry), messages)
+            self.playback = Playback(start, self._parse)
         except MemoryError:  # This says nothing about the run, and must not be cached.
             raise
-        # Another version or a forged recording can cause any exception.
-        except Exception as error:  # noqa: BLE001
-            if isinstance(entry, RunStart):
-                reason = f"this version cannot restore a run of BitCraps {entry.version}"
-            elif isinstance(entry, Input):
+        except Exception:  # noqa: BLE001  (another version or a forged run can cause any error)
+            return
+
+    def _parse(self, data: bytes) -> tuple[FrameType, Message]:
+        self._messages.append(parse_frame(data))
+        return self._messages[-1]
+
+    def items_of(self, entry: Input) -> Iterator[ReplayItem]:
+        if self.playback is not None:
+            self._messages = []
+            try:
+                effects = self.playback.play(entry)
+            except MemoryError:
+                raise
+            except Exception as error:  # noqa: BLE001
+                self.playback, self._has_diverged = None, True
                 yield Divergence(entry, error)
-                playback, reason = None, "the replay diverged earlier in this run"
+            else:
+                self._replayed.append(entry)
+                yield Step(self.playback, entry, effects, self._messages)
+                return
+        if self._transcript is None:
+            yield self._gap()
+            self._transcript = Transcript(self._start, self._get_saved())
+            for replayed in self._replayed:
+                self._transcript.read(replayed)
+            self._replayed.clear()
+        yield Transcribed(self._transcript, entry, self._transcript.read(entry))
+
+    def _gap(self) -> ReplayGap:
+        maker = release_text(self._start.version)
+        if self._start.version == __version__:
+            maker = f"another build of {maker}"
+        cause = (
+            f"the replay diverged from a recording of {maker}"
+            if self._has_diverged
+            else f"this version cannot replay a recording of {maker}"
+        )
+        return ReplayGap("", f"{cause}; these are missing: {NOT_REPLAYED}; that program shows them")
 
 
 def _decode_replayed(encoded: bytes) -> ReplayedReports:
@@ -339,43 +418,59 @@ def _decode_replayed(encoded: bytes) -> ReplayedReports:
 
 def encode_replayed_reports(run: RecordedRun) -> bytes:
     """Replay a run and return its encoded `ReplayedReports`."""
-    return encode(replay_reports(run.read(), RunClock()))
+    replayed = replay_reports(run, run.read(), RunClock())
+    if replayed.is_transcribed:
+        replayed.run_reports = run.saved_reports() or replayed.run_reports
+    return encode(replayed)
 
 
 def replay_reports(
-    entries: Iterable[Entry | Gap], clock: RunClock, since_ms: int | None = None
+    run: RecordedRun, entries: Iterable[Entry | Gap], clock: RunClock, since_ms: int | None = None
 ) -> ReplayedReports:
-    """Replay one recorded run of a node, and return reports on it from `since_ms` on.
+    """Replay `entries`, with which a run begins, and return reports on them from `since_ms` on.
 
     `since_ms` is in time corrected by `clock`. The times in the reports are the node's own,
     uncorrected ones.
     """
     correct = clock.input_corrector()
     observer: RunObserver | None = None
-    gaps = []
+    transcribed = TranscriptObserver()
+    gaps, is_cut_off, is_transcribed = [], False, False
+    steady_clock, steady_ms = SteadyClock(), 0
 
     def sample_stall(entry: Input) -> None:
         if observer is not None and entry.mono_ms >= observer.next_sample_ms:
             observer.sample_stall(entry.mono_ms)
 
-    for item in replay_entries(entries, sample_stall):
-        match item:
-            case RunStarted(start, playback):
-                observer = RunObserver(playback.replica, same_process=bool(start.same_process))
-            case Step(_, entry, effects) if observer is not None:
-                if since_ms is not None and correct(entry).wall_ms >= since_ms:
-                    since_ms = None
+    for item in replay_entries(entries, sample_stall, run.last_reports):
+        if isinstance(item, Step | Transcribed):
+            steady_ms = steady_clock.read(item.entry.mono_ms, item.entry.wall_ms)
+            if since_ms is not None and correct(item.entry).wall_ms >= since_ms:
+                since_ms = None
+                transcribed.reset()
+                if observer is not None:
                     observer.reset()
+        match item:
+            case RunStarted(start, Playback() as playback):
+                observer = RunObserver(playback.replica, same_process=bool(start.same_process))
+            case RunStarted():
+                is_transcribed = True
+            case Step(_, entry, effects) if observer is not None:
                 observer.observe(
                     entry.kind, entry.mono_ms, entry.wall_ms, entry.arguments, effects, entry.error
                 )
-            case Divergence(_, error):
-                gaps.append(str(error))
+            case Transcribed(transcript, entry, findings):
+                is_transcribed = True
+                transcribed.observe(transcript, replace(entry, wall_ms=steady_ms), findings)
             case Gap():
                 gaps.append(item.text)
+                is_cut_off |= not isinstance(item, ReplayGap)
             case _:
                 pass
     run_reports = [] if observer is None else observer.reports()
-    if gaps and run_reports and run_reports[-1].report.runs[-1].end is None:
+    if transcribed.reports:
+        run_reports = transcribed.appended_to(run_reports, run.last_reports())
+        gaps += [NO_STALLS] * (run.saved_reports() is None)
+    if is_cut_off and run_reports and run_reports[-1].report.runs[-1].end is None:
         run_reports[-1].report.runs[-1].end = LOST
-    return ReplayedReports(run_reports, gaps)
+    return ReplayedReports(run_reports, gaps, is_transcribed)

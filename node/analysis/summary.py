@@ -139,21 +139,24 @@ class SessionSummary(msgspec.Struct, frozen=True):
 
     @property
     def gaps(self) -> list[str]:
-        """Lines that describe what could not be read."""
-        return [*(gap for _, summary in self.tables for gap in summary.gaps), *self.unreadable]
+        """Lines that describe what could not be read, without repetitions."""
+        gaps = (gap for _, summary in self.tables for gap in summary.gaps)
+        return [*dict.fromkeys((*gaps, *self.unreadable))]
 
     @property
     def text(self) -> str:
         """The summary of each table, and one conclusion about all of them."""
-        lines, count = [], len(self.tables)
-        for number, (table, summary) in enumerate(self.tables, 1):
+        lines, count, said = [], len(self.tables), set[str]()
+        for number, (table, whole) in enumerate(self.tables, 1):
+            summary = replace(whole, gaps=tuple(gap for gap in whole.gaps if gap not in said))
+            said.update(whole.gaps)
             if count == 1:
                 lines += [summary.text, *summary.hints("")]
             else:
                 option = f"--table {table.short_id}"
                 lines.append(f"table {number} of {count} ({option})")
                 lines += [summary.text, *summary.hints(f" {option}"), ""]
-        lines += self.unreadable
+        lines += [gap for gap in self.unreadable if gap not in said]
         if affected := sum(summary.has_problems for _, summary in self.tables):
             if count > 1:
                 lines.append(f"problems found at {affected} of {count} tables")
@@ -198,6 +201,11 @@ def _ends(summary: RecordingSummary) -> Iterator[str]:
 def _line(event: Quote | Incident | SharedStall, lost: str, label: str, text: str) -> str:
     until = "onward" if event.end_ms is None else f"to {format_time(event.end_ms)}"
     return f"{format_time(event.start_ms)} {until:11}  {lost:11}  {label:{LABEL_WIDTH}}  {text}"
+
+
+def gap_line(text: str) -> str:
+    """Return the line that reports a part of the recordings that cannot be read or replayed."""
+    return f"gap       {text}".replace("\n", " ")
 
 
 def count_text(quote: Quote) -> str:
@@ -254,7 +262,7 @@ def summarize_session(
             gaps += [f"table {table.short_id}: {gap}".replace("\n", " ") for gap in error.gaps]
     if not summaries:
         raise NothingRecordedError(gaps)
-    return SessionSummary(summaries, [f"gap       {gap}" for gap in gaps])
+    return SessionSummary(summaries, [*map(gap_line, gaps)])
 
 
 def summarize_recordings(
@@ -269,7 +277,7 @@ def summarize_recordings(
     gaps = [gap for report in reports for gap in report.gaps]
     recorded = [pair for pair in zip(sources, reports, strict=True) if pair[1].runs]
     if not recorded:
-        raise NothingRecordedError(gaps)
+        raise NothingRecordedError([*dict.fromkeys(gaps)])
     live = [source.is_running_at(until_ms) for source, _ in recorded]
     table = Table([report for _, report in recorded], live)
     traffic = {
@@ -290,8 +298,9 @@ def summarize_recordings(
         for slot, each in (*traffic.items(), *other_traffic)
         if (count := each.unreadable_notes)
     ]
+    gaps += [gap for _, each in (*traffic.items(), *other_traffic) for gap in each.gaps]
     summary = summarize(table.reports, live, traffic, other_traffic)
-    return replace(summary, gaps=tuple(f"gap       {gap}" for gap in gaps))
+    return replace(summary, gaps=tuple(map(gap_line, dict.fromkeys(gaps))))
 
 
 def summarize(
@@ -316,7 +325,7 @@ def summarize(
         incidents=tuple(incidents),
         stalls=_clear_explained_reasons(table, stalls, incidents),
         notes=(*_slow_notes(table, incidents), *_fault_notes(table), *phone_notes(table)),
-        gaps=tuple(f"gap       {gap}" for report in reports for gap in report.gaps),
+        gaps=tuple(gap_line(gap) for report in reports for gap in report.gaps),
         has_problems=_has_problems(table, stalls, incidents),
     )
 

@@ -1,9 +1,9 @@
 """Turn a replay into timeline events: every message, vote, deadline and decision of a node."""
 
 from bisect import insort
-from collections.abc import Iterator, Sequence
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from hashlib import blake2b
-from itertools import chain
 from typing import get_args
 from zlib import compress
 
@@ -11,6 +11,7 @@ import msgspec
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
+from consensus.crypto.signing import KID_BYTES, SIGNATURE_BYTES, Domain, KeyId, build_envelope
 from consensus.protocol.effects import (
     CertificateLogged,
     Committed,
@@ -20,26 +21,30 @@ from consensus.protocol.effects import (
     Persist,
     Send,
 )
-from consensus.protocol.messages import Body, FrameType, VoteKind
+from consensus.protocol.messages import Body, FrameType, VoteKind, frame
 from node.analysis.clocks import RunClock
-from node.analysis.describer import Describer, short_hash
+from node.analysis.describer import BetOperation, Describer, MessageInfo, short_hash
+from node.analysis.roster import Roster
 from node.analysis.run_cache import RecordedRun
 from node.analysis.sources import (
     Divergence,
+    ReplayGap,
     ReplayItem,
     RunStarted,
     Step,
+    Transcribed,
     replay_entries,
     with_corrected_times,
 )
+from node.analysis.transcript import BettingClosed, Nullified, SeenBlock, Signed
 from node.game.receipts import describe
 from node.game.registry import valid_rules
 from node.game.rules import GameRules
 from node.proofs.receipt import operation_text
-from node.recording.entries import TIME_MS_MAX, InputKind
+from node.recording.entries import TIME_MS_MAX, Input, InputKind
 from node.recording.notes import Logged, Note, decode_note, unpack_slots
 from node.recording.playback import submission_of
-from node.recording.ring_buffer import Gap
+from node.recording.ring_buffer import Gap, LayoutGap
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted, SubmissionResult
 from node.replica.membership import offence_text
 from node.replica.replica import Replica
@@ -57,6 +62,12 @@ EVENT_KINDS = (
     *(str(note.__struct_config__.tag) for note in get_args(Note)),
 )  # fmt: skip
 """All event kinds: message types, other inputs of a node, and their results."""
+UNKNOWN_DICE = "settled, with unknown dice"
+_FRAME_KINDS = {number.value: number.name.lower() for number in FrameType}
+_BROADCAST_DOMAINS = frozenset({Domain.VOTE, Domain.ACTION, Domain.REVEAL})
+"""The signed messages that a node sends to everybody. Only a replay shows where the others go."""
+_SIGNED_FRAMES = frozenset({*_BROADCAST_DOMAINS, FrameType.PROPOSAL})
+"""These frames end with a signature. It identifies them even if the sender's copy is missing."""
 
 
 class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True):
@@ -85,6 +96,8 @@ class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True):
     """Hash of the message's frame, used to pair the sender's event with the receiver's."""
     size: int = 0
     """Length of the message's frame in bytes."""
+    is_replayed: bool = True
+    """False if the event is from a `Transcript`, which lacks most messages that the node sent."""
 
 
 class TimelineBuilder:
@@ -100,13 +113,14 @@ class TimelineBuilder:
         self._recovered_count = 0
         self._convicted: set[int] = set()
         self._ms = self._start_ms = 0
+        self._roster: Roster | None = None  # Set while the inputs are not replayed.
 
     def events(self, item: ReplayItem) -> Iterator[TimelineEvent]:
         """Yield the events of one replay item in order."""
         match item:
             case RunStarted(start, playback):
-                self._recovered_count = len(start.recovered)
-                members = playback.replica.final.membership.members
+                self._recovered_count, self._roster = len(start.recovered), None
+                members = playback.replica.final.membership.members if playback else ()
                 self._convicted = {slot for slot, member in enumerate(members) if member.offence}
             case Gap():
                 yield self._event("gap", item.text)
@@ -115,14 +129,17 @@ class TimelineBuilder:
                 yield self._event("divergence", str(error))
             case Step():
                 yield from self._step_events(item)
+            case Transcribed():
+                yield from self._transcribed_events(item)
 
     def _event(
         self, kind: str, text: str, *, peer: int = -1, view: int = 0, block: int = 0
     ) -> TimelineEvent:
         assert kind in EVENT_KINDS, f"{kind} is missing from EVENT_KINDS"
         return TimelineEvent(
-            ms=self._ms, node=self.name, kind=kind, text=text, peer=peer, view=view, block=block
-        )
+            ms=self._ms, node=self.name, kind=kind, text=text, peer=peer, view=view, block=block,
+            is_replayed=self._roster is None,
+        )  # fmt: skip
 
     def _step_events(self, step: Step) -> Iterator[TimelineEvent]:
         replica, entry = step.playback.replica, step.entry
@@ -132,31 +149,9 @@ class TimelineBuilder:
             self.names, self.slot = tuple(member.nickname for member in members), replica.player
             self.name = "?" if self.slot is None else self.names[self.slot]
         rules = valid_rules(replica.setup.params)
-        match InputKind(entry.kind):
-            case InputKind.RECEIVE:
-                for peer, frame in entry.arguments:
-                    yield self._message_event("<", peer, frame)
-            case InputKind.SUBMIT:
-                for ticket, operation in entry.arguments:
-                    submitted = submission_of(ticket, operation).operation
-                    text = operation_text(submitted, rules, replica.final.membership.names())
-                    yield self._event("submit", text)
-            case InputKind.PEER_UP | InputKind.PEER_DOWN as change:
-                is_up = change is InputKind.PEER_UP
-                yield self._event("link", "up" if is_up else "down", peer=entry.arguments[0][0])
-            case InputKind.END:
-                yield self._event("end", entry.error or "stopped")
-            case InputKind.SLOW_SYNC:
-                yield self._event("slow-sync", f"the disk took {entry.arguments[0][0]:,} ms")
-            case InputKind.NOTE:
-                yield self._note_event(decode_note(entry.arguments[0][1]))
-            case InputKind.DEADLINE:
-                pass  # Any input can fire a timer, so this event is added below.
-            case InputKind.START:
-                self._start_ms = entry.wall_ms
-                yield self._event("start", f"with {plural(self._recovered_count, 'record')}")
-            case kind:
-                yield self._event(kind.name.lower(), "")
+        yield from self._input_events(
+            entry, lambda data: _submission_text(data, rules, replica.final.membership.names())
+        )
         view, timers = step.playback.expired
         if timers or entry.kind == InputKind.DEADLINE:
             text = ", ".join(timers) or "no timer had expired"
@@ -168,6 +163,83 @@ class TimelineBuilder:
             yield self._event("error", entry.error)
         for effect in step.effects:
             yield from self._effect_events(effect, replica, rules)
+
+    def _input_events(
+        self, entry: Input, describe_submission: Callable[[bytes], str]
+    ) -> Iterator[TimelineEvent]:
+        """Yield the events of an input itself, which need no replay."""
+        match InputKind(entry.kind):
+            case InputKind.RECEIVE:
+                for peer, data in entry.arguments:
+                    yield self._message_event("<", peer, data)
+            case InputKind.SUBMIT:
+                for _, operation in entry.arguments:
+                    yield self._event("submit", describe_submission(operation))
+            case InputKind.PEER_UP | InputKind.PEER_DOWN as change:
+                is_up = change is InputKind.PEER_UP
+                yield self._event("link", "up" if is_up else "down", peer=entry.arguments[0][0])
+            case InputKind.END:
+                yield self._event("end", entry.error or "stopped")
+            case InputKind.SLOW_SYNC:
+                yield self._event("slow-sync", f"the disk took {entry.arguments[0][0]:,} ms")
+            case InputKind.NOTE:
+                yield self._note_event(decode_note(entry.arguments[0][1]))
+            case InputKind.DEADLINE:
+                pass  # Any input can fire a timer, so a replay adds this event.
+            case InputKind.START:
+                self._start_ms = entry.wall_ms
+                yield self._event("start", f"with {plural(self._recovered_count, 'record')}")
+            case kind:
+                yield self._event(kind.name.lower(), "")
+
+    def _transcribed_events(self, item: Transcribed) -> Iterator[TimelineEvent]:
+        entry, roster = item.entry, item.transcript.roster
+        self._ms, self._roster, self._describer.replica = entry.wall_ms, roster, None
+        if len(roster.names) >= len(self.names):
+            self.names, self.slot = roster.names, roster.me
+            self.name = "?" if self.slot is None else name_at(self.names, self.slot)
+        yield from self._input_events(entry, roster.submission_text)
+        if entry.error and entry.kind != InputKind.END:
+            yield self._event("error", entry.error)
+        for finding in item.findings:
+            match finding:
+                case Signed() if finding.domain in _BROADCAST_DOMAINS:
+                    yield self._signed_event(finding)
+                case SeenBlock():
+                    yield from self._block_events(finding, roster)
+                case BettingClosed(block):
+                    yield self._event("betting-closed", "", block=block.height)
+                case Nullified(epoch, view):
+                    yield self._view_change(epoch, view)
+                case _:
+                    pass
+
+    def _signed_event(self, signed: Signed) -> TimelineEvent:
+        envelope = build_envelope(KeyId(bytes(KID_BYTES)), signed.payload, signed.signature)
+        event = self._message_event(">", -1, frame(FrameType(signed.domain), envelope))
+        if block := signed.proposed:
+            self._describer.heights[block.hash] = block.height
+            return replace(event, kind="proposal", text=short_hash(block.hash), block=block.height)
+        return event
+
+    def _block_events(self, block: SeenBlock, roster: Roster) -> Iterator[TimelineEvent]:
+        contents = "proposed by this node"
+        if block.body is not None:
+            contents = f"with {plural(len(block.body.actions), 'action')}"
+        text = f"{short_hash(block.hash)} {contents}"
+        yield self._event("final", text, view=block.view, block=block.height)
+        bets = defaultdict[int, list[str]](list)
+        for action in block.body.actions if block.body else ():
+            for player, operation in roster.operations(action):
+                if isinstance(operation, BetOperation):
+                    bets[player].append(roster.text_of(operation))
+        for player, texts in bets.items():
+            yield self._event("bet", "; ".join(texts), peer=player, block=block.height)
+        for _ in block.rolls:
+            yield self._event("roll", UNKNOWN_DICE, block=block.height)
+
+    def _view_change(self, epoch: int, view: int) -> TimelineEvent:
+        return self._event("view-change", f"view {view} of epoch {epoch} was nullified", view=view)
 
     def _note_event(self, note: Note | None) -> TimelineEvent:
         if note is None:
@@ -195,20 +267,28 @@ class TimelineBuilder:
             text += f" (logged {format_duration(early_ms)} earlier)"
         return replace(self._event("log", text), ms=max(ms, self._start_ms))
 
-    def _message_event(self, direction: str, peer: int, frame: bytes) -> TimelineEvent:
-        info = self._describer.message(frame)
+    def _message_event(self, direction: str, peer: int, data: bytes) -> TimelineEvent:
+        info, number = self._describer.message(data), int.from_bytes(data[:1])
+        if self._roster and info.kind == "malformed":  # It may be intact in another layout.
+            kind = _FRAME_KINDS.get(number, info.kind).replace("draft", "proposal")
+            info = MessageInfo(kind, "a message that this version cannot read", 0, 0)
+        elif self._roster and number == FrameType.ACTION:
+            operations = self._roster.operations(data[1:])
+            info = info._replace(text=", ".join(self._roster.text_of(op) for _, op in operations))
+        identity = data[-SIGNATURE_BYTES:] if number in _SIGNED_FRAMES else data
         return TimelineEvent(
             ms=self._ms, node=self.name, kind=info.kind, direction=direction, peer=peer,
             view=info.view, block=info.block, text=info.text,
-            frame_hash=blake2b(frame, digest_size=FRAME_HASH_BYTES).digest(), size=len(frame),
+            frame_hash=blake2b(identity, digest_size=FRAME_HASH_BYTES).digest(), size=len(data),
+            is_replayed=self._roster is None,
         )  # fmt: skip
 
     def _effect_events(
         self, effect: ReplicaEffect, replica: Replica, rules: GameRules
     ) -> Iterator[TimelineEvent]:
         match effect:
-            case Send(to, frame):
-                yield self._message_event(">", -1 if to is None else to, frame)
+            case Send(to, data):
+                yield self._message_event(">", -1 if to is None else to, data)
             case Committed(height, block_digest, header, body):
                 self._final_body = body
                 text = f"{short_hash(block_digest)} with {plural(len(body.actions), 'action')}"
@@ -224,8 +304,7 @@ class TimelineBuilder:
             case Persist(records):
                 for record in records:
                     if isinstance(record, CertificateLogged) and record.kind == VoteKind.NULLIFY:
-                        text = f"view {record.view} of epoch {record.epoch} was nullified"
-                        yield self._event("view-change", text, view=record.view)
+                        yield self._view_change(record.epoch, record.view)
                     elif isinstance(record, EvidenceLogged):
                         yield self._event(
                             "evidence", "proof of an offence stored", peer=record.slot
@@ -240,6 +319,10 @@ class TimelineBuilder:
                 yield self._event("state-sync", "resumed from a downloaded snapshot", block=height)
             case _:
                 pass  # Other effects follow from the messages already shown.
+
+
+def _submission_text(operation: bytes, rules: GameRules, names: Mapping[int, str]) -> str:
+    return operation_text(submission_of(0, operation).operation, rules, names)
 
 
 class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
@@ -264,11 +347,15 @@ class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class RunEvents(msgspec.Struct, frozen=True):
-    """All timeline events of one run, with the node's slot and the members' names at its end."""
+    """All timeline events of one run, with the node's slot and the members' names at its end.
+
+    `gaps` has the time and text of each part that was not replayed. Only damage is also an event.
+    """
 
     slot: int | None
     names: tuple[str, ...]
     events: list[TimelineEvent]
+    gaps: list[tuple[int, str]]
 
     def select(self, event_filter: EventFilter, clock: RunClock) -> Iterator[TimelineEvent]:
         """Yield the events that match the filter, in order and with corrected times."""
@@ -279,14 +366,17 @@ class RunEvents(msgspec.Struct, frozen=True):
 def encode_run_events(run: RecordedRun) -> bytes:
     """Replay a run and return its `RunEvents`, encoded and compressed."""
     builder = TimelineBuilder()
-    items = with_corrected_times(replay_entries(run.read()))
     events: list[TimelineEvent] = []
-    for event in chain.from_iterable(map(builder.events, items)):
-        if event.kind == "log":  # A node records its log lines a little later.
-            insort(events, event, key=lambda event: event.ms)
-        else:
-            events.append(event)
-    return compress(encode(RunEvents(builder.slot, builder.names, events)), level=1)
+    gaps = []
+    for item in with_corrected_times(replay_entries(run.read(), get_saved=run.last_reports)):
+        for event in builder.events(item):
+            if isinstance(item, Gap):
+                gaps.append((event.ms, event.text))
+            if event.kind == "log":  # A node records its log lines a little later.
+                insort(events, event, key=lambda event: event.ms)
+            elif not isinstance(item, ReplayGap | LayoutGap):
+                events.append(event)
+    return compress(encode(RunEvents(builder.slot, builder.names, events, gaps)), level=1)
 
 
 def format_event(event: TimelineEvent, names: Sequence[str]) -> str:

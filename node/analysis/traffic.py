@@ -26,8 +26,10 @@ from consensus.protocol.messages import (
 from consensus.protocol.timing import CLOCK_STEP_MS_MAX
 from node.analysis.periods import Period, overlap_ms
 from node.analysis.sources import Recording
+from node.analysis.transcript import Signed, signed_messages
 from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart, is_late_note
 from node.recording.notes import Note, PhonesChanged, Suspended, decode_note
+from node.recording.ring_buffer import LayoutGap
 
 CLOCK_PERIOD_MS = 600_000
 """The longest period for which the analysis treats the offset between two clocks as constant.
@@ -109,6 +111,7 @@ class Traffic:
         slow_syncs: The periods in which a write to the disk blocked the node.
         notes: The node's notes, with their times.
         unreadable_notes: The number of further notes, which this version cannot decode.
+        gaps: The texts of the parts whose layout this version does not know.
         cuts: The time and the error of each failure of the recording.
         empty_starts_ms: The times at which the node started without any stored record.
     """
@@ -121,6 +124,7 @@ class Traffic:
     slow_syncs: list[Period] = field(default_factory=list)
     notes: list[tuple[int, Note]] = field(default_factory=list)
     unreadable_notes: int = 0
+    gaps: list[str] = field(default_factory=list)
     cuts: list[tuple[int, str]] = field(default_factory=list)
     empty_starts_ms: list[int] = field(default_factory=list)
 
@@ -181,6 +185,8 @@ def read_traffic(source: Recording, since_ms: int = 0, until_ms: int = TIME_MS_M
                     reader.add(corrected)
                 if is_empty and entry.kind == InputKind.START:
                     reader.traffic.empty_starts_ms.append(corrected.wall_ms)
+            elif isinstance(entry, LayoutGap):
+                reader.traffic.gaps.append(entry.text)
             elif not (isinstance(entry, RunStart) and entry.same_process):
                 is_empty = isinstance(entry, RunStart) and not entry.recovered
                 reader.close_links()
@@ -224,13 +230,9 @@ class _TrafficReader:
                 self._on_note(entry.wall_ms, decode_note(frame))
         if entry.kind == InputKind.CUT:
             self.traffic.cuts.append((entry.wall_ms, entry.error))
-        for result in entry.results:
-            match result:
-                case (bytes(message), bytes(signature)) if len(signature) == SIGNATURE_BYTES:
-                    with suppress(DecodeError):
-                        self._on_signed(message, signature)
-                case _:
-                    pass
+        for signed in signed_messages(entry):
+            with suppress(DecodeError):
+                self._on_signed(signed)
 
     def close_links(self) -> None:
         for peer in [*self._linked_ms]:
@@ -268,13 +270,13 @@ class _TrafficReader:
         start_ms = max(self._now.ms, syncs[-1][1]) if syncs else self._now.ms
         syncs.append((start_ms, min(start_ms + duration_ms, TIME_MS_MAX)))
 
-    def _on_signed(self, message: bytes, signature: bytes) -> None:
-        if message.startswith(bytes((Domain.VOTE,))):
-            vote = parse_vote(message[1:])
-            self.traffic.signed[signature] = self._now
+    def _on_signed(self, signed: Signed) -> None:
+        if signed.domain == Domain.VOTE:
+            vote = parse_vote(signed.payload)
+            self.traffic.signed[signed.signature] = self._now
             self.traffic.views[vote.epoch, vote.view].own_votes[vote.kind] = self._now.ms
-        elif message.startswith(bytes((Domain.ACTION,))):
-            self._action_ms[signature] = self._now.ms
+        elif signed.domain == Domain.ACTION:
+            self._action_ms[signed.signature] = self._now.ms
 
     def _on_frame(self, peer: int, frame: bytes) -> None:
         frame_type = frame[0] if frame else 0

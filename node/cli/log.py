@@ -4,7 +4,7 @@ Exit codes: 0 no problem found, 1 problem found, 2 inconclusive, 64 usage error.
 """
 
 import json
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import cached_property, partial, wraps
 from itertools import product
@@ -33,7 +33,7 @@ from node.analysis.sources import (
     play_sessions,
     recordings_of_node,
 )
-from node.analysis.summary import summarize_session, summary_to_dict
+from node.analysis.summary import NothingRecordedError, gap_line, summarize_session, summary_to_dict
 from node.analysis.tables import RecordedTable, group_by_table
 from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, format_event
 from node.cli.broken_pipe import BrokenPipeGroup
@@ -45,10 +45,9 @@ from node.errors import OperatorError, printable
 from node.game.parsing import parse_amount
 from node.proofs.bet_outcome import BetId
 from node.recording.entries import TIME_MS_MAX
-from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.storage.config import DataDir
-from node.storage.files import atomic_file, exists
+from node.storage.files import atomic_file, exists, is_system_file
 from node.system import limit_memory
 from node.time_format import format_date, format_timestamp, parse_time
 from node.views.columns import isolate_names
@@ -91,6 +90,14 @@ def _inconclusive_on_error(paths: Sequence[Path]) -> Iterator[None]:
 def _print_sanitized(text: str) -> None:
     """Print text that may come from peers, replacing terminal control characters."""
     click.echo(isolate_names(printable(text)))
+
+
+def _report_gaps(lines: Iterable[str]) -> int:
+    """Print once each line about what a command could not examine, and return the exit code."""
+    distinct = dict.fromkeys(lines)
+    for line in distinct:
+        click.echo(printable(line), err=True)
+    return EXIT_INCONCLUSIVE if distinct else EXIT_OK
 
 
 class _LogGroup(BrokenPipeGroup):
@@ -230,6 +237,8 @@ def _reads_recordings(body: Callable[..., int | None]) -> Callable[..., int | No
         until: str | None,
         **arguments: object,
     ) -> int | None:
+        # A pattern such as `folder/*` also matches what a system has added to the folder.
+        paths = tuple(path for path in paths if not is_system_file(path.name)) or paths
         with _inconclusive_on_error(paths):
             return body(_Selection(paths or (data_dir.root,), table, since, until), **arguments)
 
@@ -302,19 +311,19 @@ def show(
     views: tuple[int, int] | None,
     follow: bool,
     as_json: bool,
-) -> None:
+) -> int:
     """Show every message, vote, timeout, decision and logged warning.
 
     The events of several nodes are merged in causal order: a message is sent before it is received.
     """
     followed, period = _followed(selection) if follow else (None, selection.period)
     since_ms, until_ms = period
-    is_empty = True
+    is_empty, gaps = True, list[str]()
     event_filter = EventFilter(
         since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, blocks=blocks, views=views
     )
     if followed is None:
-        events = events_of_tables(selection.tables, event_filter)
+        events = events_of_tables(selection.tables, event_filter, gaps.append)
     else:
         events = tail_events(followed, event_filter)
     for event, names in events:
@@ -323,11 +332,8 @@ def show(
         )
         is_empty = False
     if is_empty:
-        sources = (source for table in selection.tables for source in table.sources)
-        runs = (run.recorded for source in sources for run in source.runs(since_ms, until_ms))
-        for gap in (part for run in runs for part in run.parts if isinstance(part, Gap)):
-            raise InconclusiveError(f"no readable events match; {gap.text}")
-        click.echo("no recorded events match", err=True)
+        click.echo(f"no {'readable' if gaps else 'recorded'} events match", err=True)
+    return _report_gaps(map(gap_line, gaps))
 
 
 def _followed(selection: _Selection) -> tuple[Path, Period]:
@@ -375,14 +381,15 @@ def diff(selection: _Selection) -> int:
             codes.add(EXIT_INCONCLUSIVE)
         else:
             _print_sanitized("\n".join(comparison.lines))
-            codes.add(EXIT_OK if comparison.is_same else EXIT_PROBLEM)
+            agreed = EXIT_OK if comparison.is_complete else EXIT_INCONCLUSIVE
+            codes.add(agreed if comparison.is_same else EXIT_PROBLEM)
     return EXIT_PROBLEM if EXIT_PROBLEM in codes else max(codes)
 
 
 @log.command()
 @click.argument("bet", metavar="HEIGHT.INDEX", type=to_bet_id)
 @_reads_recordings
-def explain(selection: _Selection, bet: BetId) -> None:
+def explain(selection: _Selection, bet: BetId) -> int:
     """Trace one bet from submission to payout, and show where it spent its time.
 
     `prove --list` shows the HEIGHT.INDEX of each bet.
@@ -392,8 +399,9 @@ def explain(selection: _Selection, bet: BetId) -> None:
         ids = ", ".join(each.short_id for each in earlier)
         click.echo(f"at table {table.short_id}; --table selects an earlier one: {ids}", err=True)
     with showing_activity(READING):
-        text = "\n".join(explain_bet(table.sources, bet))
-    _print_sanitized(text)
+        lines, gaps = explain_bet(table.sources, bet)
+    _print_sanitized("\n".join(lines))
+    return _report_gaps(map(gap_line, gaps))
 
 
 @log.command()
@@ -442,31 +450,37 @@ def bundle(selection: _Selection, file: Path, *, names: bool) -> None:
 @_reads_recordings
 @click.option("--perfetto", "file", required=True, type=click.Path(path_type=Path),
               help="Write the trace to this new file, for ui.perfetto.dev.")  # fmt: skip
-def export(selection: _Selection, file: Path) -> None:
+def export(selection: _Selection, file: Path) -> int:
     """Export a trace for the Perfetto viewer.
 
     Blocks are shown as bars, and messages as arrows.
     """
     since_ms, until_ms = selection.period
     event_filter = EventFilter(since_ms=since_ms, until_ms=until_ms)
-    events = trace_events(events_of_tables(selection.require_tables(), event_filter))
+    gaps: list[str] = []
+    events = trace_events(events_of_tables(selection.require_tables(), event_filter, gaps.append))
     with atomic_file(file, replace=False) as stream, showing_activity(READING):
-        stream.write(b'{"traceEvents": [')
-        for index, event in enumerate(events):  # A whole trace may exceed the memory limit.
-            stream.write(b", " * bool(index) + json.dumps(event).encode())
+        if (first := next(events, None)) is None:
+            raise NothingRecordedError([*dict.fromkeys(gaps)])
+        stream.write(b'{"traceEvents": [' + json.dumps(first).encode())
+        for event in events:  # A whole trace may exceed the memory limit.
+            stream.write(b", " + json.dumps(event).encode())
         stream.write(b"]}")
+    return _report_gaps(map(gap_line, gaps))
 
 
 @log.command("report")
 @_reads_recordings
 @click.option("--out", "file", default="report.html", show_default=True, metavar="FILE",
               type=click.Path(path_type=Path), help="Write to this new file.")  # fmt: skip
-def write_report(selection: _Selection, file: Path) -> None:
+def write_report(selection: _Selection, file: Path) -> int:
     """Write an HTML report of the last play session.
 
     It shows the incidents, blocks and messages on one timeline, and contains the players' names.
     """
     tables = selection.require_tables()
     with atomic_file(file, replace=False) as stream, showing_activity(READING):
-        stream.write(render_report(report_of_recordings(tables, *selection.period)))
+        report = report_of_recordings(tables, *selection.period)
+        stream.write(render_report(report))
     _print_sanitized(str(file))
+    return _report_gaps(report.missing)

@@ -117,6 +117,13 @@ class Logged(_Note, frozen=True, tag="log"):
         return printable_line(text[:QUOTE_CHARS_MAX]) + OMITTED * (len(text) > QUOTE_CHARS_MAX)
 
 
+class _ErrorsLogged(_Note, frozen=True, tag="logged-error"):
+    """The note of 0.5.0 for `count` logged errors, which has only their type."""
+
+    error: _Word
+    count: _Count
+
+
 class Contact(enum.StrEnum):
     """The state of the connection between a node and a seated phone."""
 
@@ -161,15 +168,18 @@ Note: TypeAlias = (
     | PhonesRefused | Suspended | Moved
 )  # fmt: skip
 RecordNote: TypeAlias = Callable[[Note], None]
-_DECODER: msgspec.msgpack.Decoder[Note] = msgspec.msgpack.Decoder(Note)
+_DECODER = msgspec.msgpack.Decoder(Note | _ErrorsLogged)
 
 
 def decode_note(data: bytes) -> Note | None:
     """Return a recorded note, or None if it is malformed or from another version."""
     try:
-        return _DECODER.decode(data)
+        note: Note | _ErrorsLogged = _DECODER.decode(data)
     except msgspec.DecodeError, UnicodeDecodeError, RecursionError:
         return None
+    if isinstance(note, _ErrorsLogged):
+        return Logged(Level.ERROR, ("an error of type ",), (note.error,), count=note.count)
+    return note
 
 
 def pack_slots(slots: Iterable[int]) -> bytes:

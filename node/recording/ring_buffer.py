@@ -306,7 +306,10 @@ def _chain_hash(previous_hash: bytes, content: bytes) -> bytes:
 
 
 class Gap(msgspec.Struct, frozen=True):
-    """A part of a recording that is missing, corrupt or cannot be replayed."""
+    """A part of a recording that is missing, corrupt or cannot be replayed.
+
+    A gap without a `location` can recur in every run, and a reader reports it only once.
+    """
 
     location: str
     reason: str
@@ -314,7 +317,11 @@ class Gap(msgspec.Struct, frozen=True):
     @property
     def text(self) -> str:
         """The location and the reason, for a reader."""
-        return f"{self.location}: {self.reason}"
+        return f"{self.location}: {self.reason}" if self.location else self.reason
+
+
+class LayoutGap(Gap, frozen=True):
+    """A segment that is intact, but has a layout that this version does not know."""
 
 
 class RingSegment(NamedTuple):
@@ -439,7 +446,25 @@ def _decode_entries(path: Path, content: bytes) -> Iterator[Entry | Gap]:
             if not isinstance(entry, RunReportEntry):
                 yield entry.to_input() if isinstance(entry, BareInput) else entry
     except DecodeError:
-        yield Gap(path.name, "written by another version of BitCraps")
+        yield LayoutGap(path.name, "written by another version of BitCraps")
+
+
+class _AnyRunStart(msgspec.Struct, array_like=True, tag=RUN_START):
+    """The start of a `RunStart`, which no release may change."""
+
+    version: str
+
+
+class _FirstEntry(msgspec.Struct, array_like=True):
+    start: _AnyRunStart
+
+
+def release_in(segment: RingSegment) -> str:
+    """Return the release that wrote the first segment of a run in any layout, or "" if unknown."""
+    try:
+        return msgpack.decode(segment.content(), type=_FirstEntry).start.version
+    except DecodeError, UnicodeDecodeError, RecursionError:
+        return ""
 
 
 def newest_entry(data_dir: Path) -> Entry | None:

@@ -37,6 +37,7 @@ from node.recording.ring_buffer import (
     READ_BYTES_MAX,
     RING_DIR,
     Gap,
+    LayoutGap,
     build_ring_files,
     read_entries,
     ring_files,
@@ -91,9 +92,8 @@ def test_forged_first_entry_of_a_recording_makes_the_replay_inconclusive(
     (source,) = find_sources([healthy_table / "node-0"])
     start, *inputs = read_entries(source.files)
     assert isinstance(start, RunStart)
-    entries = [
-        to_builtins(entry, builtin_types=(bytes,)) for entry in (change(start), *inputs[:99])
-    ]
+    run = change(start), *inputs[:98], inputs[-1]  # A run without its end would show a crash.
+    entries = [to_builtins(entry, builtin_types=(bytes,)) for entry in run]
     code, text = log(bundle_of([encode(entries)], tmp_path), "--replay")
     assert code == 2
     assert "bitcraps: " in text or "gap  " in text or "Error: " in text
@@ -220,7 +220,7 @@ def test_input_with_an_impossible_date_or_argument_is_a_gap(
 ) -> None:
     ((name, content),) = build_ring_files([encode([(BARE_INPUT, *fields)])])
     (tmp_path / name).write_bytes(content)
-    assert [type(entry) for entry in read_entries([tmp_path / name])] == [Gap]
+    assert [type(entry) for entry in read_entries([tmp_path / name])] == [LayoutGap]
 
 
 def start_segment(version: str, *inputs: object) -> bytes:

@@ -134,7 +134,8 @@ def test_log_show_merges_two_data_dirs_of_one_player_without_duplicates(
     full_output = log("show", node, "--kind", "final")
     assert log("show", new, old, old, "--kind", "final") == full_output
     corrupt = copy_with_flipped_bit(old, tmp_path / "torn", 0.3)
-    assert log("show", corrupt, new, old, "--kind", "final") == full_output
+    code, output = log("show", corrupt, new, old, "--kind", "final")
+    assert (code, output.partition("gap       00000001.rec: modified")[0]) == (2, full_output[1])
 
 
 @pytest.mark.slow
@@ -288,10 +289,7 @@ def test_run_from_an_incompatible_version_is_reported_as_a_gap(
     write_recording(tmp_path, other, *inputs)
     code, output = log(tmp_path)
     assert code == 2
-    assert (
-        f"{len(inputs):,} inputs cannot be replayed: "
-        "this version cannot restore a run of BitCraps 9.9" in output
-    )
+    assert "this version cannot replay a recording of BitCraps 9.9" in output
 
 
 @pytest.mark.slow
