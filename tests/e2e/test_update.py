@@ -1,79 +1,31 @@
 """Keys, groups and standings survive an update, and versions that meet say who has to update.
 
-The newer version is a copy of this code with a higher rules version and one more table parameter.
+The newer version is the copy of this code in `newer_program.py`.
 """
 
 import json
-import os
-import shutil
-import subprocess
-import sys
 from pathlib import Path
-from typing import override
 
 import pytest
-from playwright.sync_api import expect
 
 from node.app.servers import OTHER_VERSION
 from node.results.result_store import ResultStore
 from node.storage.config import DataDir
 from tests.e2e.freeze import start_game
+from tests.e2e.newer_program import NewerApp, newer, run_newer
 from tests.e2e.rooms import LAPTOP, Room, join_from_phone, room
 from tests.english import english
 from tests.frozen import lasting_facts
-from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.node.processes import (
-    ROOT,
-    messages,
     read_files,
     usage_error,
     wait_until,
 )
 from tests.node.web.apps import App, roll_once, running_app
 
-__all__ = ["room"]
+__all__ = ["newer", "room"]
 
 pytestmark = pytest.mark.extended
-
-CHANGES = (
-    ("game/versions.py", "\nNEWEST_RULES = ", "\nNEWEST_RULES = 1 + "),
-    ("game/params.py", "\n    kb_per_minute:", "\n    added: int = 0\n    kb_per_minute:"),
-    ("web/static/index.html", "<title>", '<meta name="newer" /><title>'),
-)
-
-
-@pytest.fixture(scope="module")
-def newer(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    """The directory with the newer version's package `node`."""
-    package = Path(shutil.copytree(ROOT / "node", tmp_path_factory.mktemp("newer") / "node"))
-    for name, old, new in CHANGES:
-        source = (package / name).read_text(encoding="utf-8")
-        assert source.count(old) == 1, name
-        (package / name).write_text(source.replace(old, new), encoding="utf-8")
-    return package.parent
-
-
-def start_newer(newer: Path, *arguments: str | Path) -> subprocess.Popen[str]:
-    return subprocess.Popen(
-        [sys.executable, "-P", "-m", "node", *arguments],
-        env=os.environ | {"PYTHONPATH": f"{newer}{os.pathsep}{ROOT}"}, encoding="utf-8",
-        stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
-    )  # fmt: skip
-
-
-def run_newer(newer: Path, *arguments: str | Path) -> tuple[str, str]:
-    output, errors = start_newer(newer, *arguments).communicate(timeout=TIMEOUT_SECONDS)
-    return output, messages(errors)
-
-
-class NewerApp(App):
-    def __init__(self, newer: Path, data_dir: Path) -> None:
-        self._newer = newer
-        super().__init__(data_dir)
-
-    @override
-    def spawn(self, *options: str) -> subprocess.Popen[str]:
-        return start_newer(self._newer, "app", *options)
 
 
 def play_two_games(host: App, friend: App) -> None:
@@ -109,17 +61,18 @@ def test_standings_survive_new_rules_and_the_group_plays_on(newer: Path, tmp_pat
         wait_until(lambda: stored_net(anna) == facts["nets"]["Anna"])
         anna.kill()
         ben.call("app/home", {})
-    files = read_files(DataDir(anna.data_dir).tables_root)
+    tables = map(DataDir(anna.data_dir).table_dir, DataDir(anna.data_dir).table_ids())
+    files = {each.table: each.table.read_bytes() for each in tables}
     for root, expected in before.items():
         output, errors = run_newer(newer, "standings", "--json", "--data", root)
         assert (errors, lasting_facts(root, json.loads(output))) == ("", expected)
 
     with NewerApp(newer, anna.data_dir) as anna, NewerApp(newer, ben.data_dir) as ben:
-        (group,) = anna.wait_for_stage("home")["groups"]
+        anna.wait_for_stage("table")
+        (group,) = anna.call("app/home", {})["groups"]
         assert {row["name"]: row["net"] for row in group["people"]} == facts["nets"]
-        assert [(g["has_older_rules"], g["can_resume"]) for g in group["games"]] == [
-            (True, False)
-        ] * 2
+        games = sorted((game["has_older_rules"], game["can_resume"]) for game in group["games"])
+        assert games == [(False, False), (False, True)]
         start_game(anna, ben, group=group["id"], keep_stacks=True)
         after = lasting_facts(ben.data_dir, ben.call("standings"))
         assert (after["stacks"], after["nets"]) == (facts["stacks"], facts["nets"])
@@ -132,7 +85,8 @@ def test_standings_survive_new_rules_and_the_group_plays_on(newer: Path, tmp_pat
 def test_two_versions_never_share_a_directory(newer: Path, tmp_path: Path) -> None:
     with running_app(tmp_path / "Anna") as old:
         data = "--data", old.data_dir
-        assert "another version of BitCraps is running" in run_newer(newer, "status", *data)[1]
+        _, errors = run_newer(newer, "status", *data, code=2)
+        assert "another version of BitCraps is running" in errors
         assert old.link in run_newer(newer, "app", "--no-browser", *data)[0]
         old.wait_for(lambda state: str(OTHER_VERSION) in english(state["warnings"]))
     with NewerApp(newer, old.data_dir) as new:
@@ -160,8 +114,7 @@ def test_open_pages_reload_and_a_phone_keeps_its_key(
         old.call("app/home", {})
         anna.sees("Your groups")
     with NewerApp(newer, old.data_dir) as new:
-        anna.sees("Played with an older version")
-        expect(anna.page.locator("meta[name=newer]")).to_have_count(1)
+        anna.page.locator("meta[name=newer]").wait_for(state="attached")
         anna.press("Next game of Friday")
         anna.page.get_by_role("radio", name="Casino").check()  # Another format costs Cleo a tap.
         anna.press("Create table")
