@@ -54,7 +54,7 @@ from node.replica.membership import (
     SetLocked,
     SetVote,
 )
-from node.results.inspection import open_store
+from node.results.inspection import open_store, roll_height
 from node.storage.config import DataDir
 from node.storage.files import atomic_file
 from node.storage.table_file import Table, load_table, rules_of
@@ -196,6 +196,8 @@ def prove(
     if session is not None and roll is None:
         raise click.UsageError("--session requires --roll")
 
+    notes: list[str] = []
+
     def build() -> bytes:
         table_dir = select_table(data_dir, table_id)
         table = load_table(table_dir.table, needs_rules=False)
@@ -214,7 +216,7 @@ def prove(
                     f"{rules.bet_name(placed.key)} {placed.amount}\n"
                     for placed in prover.list_bets()
                 )
-                return "".join(lines).encode()
+                return _listing(lines, prover, notes)
             if lists_operations:
                 lines = (
                     f"{done.id.text}\t{names[done.player]}\t"
@@ -222,13 +224,13 @@ def prove(
                     for done, names in prover.list_operations()
                     if isinstance(done.operation, LISTED_OPERATIONS)
                 )
-                return "".join(lines).encode()
+                return _listing(lines, prover, notes)
             if operation is not None:
                 return prover.prove_operation(operation)
             if bet is not None:
                 return prover.prove_bet(bet)
             assert roll is not None, "either a bet or a roll was given"
-            return prover.prove_roll(roll, session)
+            return prover.prove_roll(roll, session, roll_height(table_dir, roll, session))
 
     def build_and_save() -> dict[str, object]:
         output = build()
@@ -241,6 +243,8 @@ def prove(
     if code != EXIT_PROVED:
         click.echo(f"bitcraps: {result['reason']}", err=True)
         return code
+    for note in notes:
+        click.echo(f"bitcraps: {printable_line(note)}", err=True)
     if file is None:
         sys.stdout.buffer.write(result["output"])
         sys.stdout.buffer.flush()
@@ -253,6 +257,13 @@ def _advice(data_dir: DataDir, table: Table) -> str:
     check = command_text(data_dir, f"verify --table {table.chain_id.hex()}")
     other = "" if version in KNOWN_RULES else f"make it with {release_of(version)}, or "
     return f"{other}check the game's signatures, blocks and dice with {check}"
+
+
+def _listing(lines: Iterator[str], prover: Prover, notes: list[str]) -> bytes:
+    """Return the lines that `prover` yields, and add what it had to leave out to `notes`."""
+    text = "".join(lines)
+    notes += prover.gap_texts()
+    return text.encode()
 
 
 def _run_check(check: Callable[[], dict[str, object]]) -> tuple[int, dict[str, Any]]:

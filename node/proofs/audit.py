@@ -11,7 +11,7 @@ If the program lacks the table's rules, `node/proofs/chain_evidence.py` replaces
 import codecs
 import sys
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, ExitStack, closing, contextmanager, nullcontext
 from pathlib import Path
 
@@ -187,7 +187,11 @@ def open_store_of(table_dir: TableDir, table: Table) -> AbstractContextManager[S
 
 @contextmanager
 def open_lineage(
-    table_dir: TableDir, table: Table, store: Store, verify_signature: Verify = verify
+    table_dir: TableDir,
+    table: Table,
+    store: Store,
+    verify_signature: Verify = verify,
+    known: Sequence[ProvedMove] = (),
 ) -> Iterator[Lineage]:
     """Open the earlier tables of a table's game, as far as they are stored next to it.
 
@@ -196,7 +200,7 @@ def open_lineage(
         MissingError: The files of a table are corrupt.
     """
     with open_tables(table_dir) as find:
-        yield Lineage(table, chain_of_store(store), verify_signature, find)
+        yield Lineage(table, chain_of_store(store), verify_signature, find, known)
 
 
 @contextmanager

@@ -4,7 +4,7 @@ A table's id commits to the block from which it continues, and thus to all block
 Any other block of an earlier table belongs to a branch that does not count.
 """
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
 from itertools import islice
 from typing import TypeAlias
@@ -163,8 +163,11 @@ class Lineage:
         chain: StoredChain,
         verify: Verify,
         find: FindTable = lambda _chain_id: None,
+        known: Sequence[ProvedMove] = (),
     ) -> None:
         """Verify the moves to `table`. `find` returns the table with an id, if it is stored.
+
+        The moves in `known` are not verified again.
 
         Raises:
             RefutedError: A move is invalid.
@@ -175,7 +178,12 @@ class Lineage:
         self.dropped: dict[int, int] = {}
         self.on_progress: Callable[[int, int], None] = lambda _height, _newest: None
         self._earlier: dict[bytes, EarlierTable] = {}
-        for move, earlier in earlier_tables(table, verify_move, verify, find):
+
+        def check(descriptor: Descriptor, data: bytes, verify: Verify) -> ProvedMove:
+            move = next((each for each in known if each.descriptor == descriptor), None)
+            return move or verify_move(descriptor, data, verify)
+
+        for move, earlier in earlier_tables(table, check, verify, find):
             self.moves.insert(0, move)
             if earlier is not None:
                 self.dropped[move.state.height] = earlier.dropped
@@ -185,6 +193,15 @@ class Lineage:
     def newest(self) -> int:
         """The height of the last step."""
         return max(self.chain.newest, self.table.descriptor.start_height)
+
+    def table_before(self, move: ProvedMove) -> tuple[Table, StoredChain] | None:
+        """Return the table that a move has left and its blocks that count, if it is stored."""
+        earlier = self._earlier.get(move.checkpoint.chain_id)
+        return None if earlier is None else (earlier.table, earlier.chain)
+
+    def context_of(self, table: Table) -> ChainContext:
+        """Return the context in which the blocks of one of the game's tables are executed."""
+        return ChainContext(table.chain_id, read_table_params(table.descriptor)[0], self._verify)
 
     def chain_of(self, block: ReplayedBlock) -> StoredChain:
         """Return the chain that has a replayed block."""
@@ -205,7 +222,7 @@ class Lineage:
         yield from self._replay(self.table, self.chain)
 
     def _replay(self, table: Table, chain: StoredChain) -> Iterator[ReplayedBlock]:
-        context = ChainContext(table.chain_id, read_table_params(table.descriptor)[0], self._verify)
+        context = self.context_of(table)
         for block in replay(context, start_state(context, table.descriptor, table.start), chain):
             self.on_progress(block.header.height, self.newest)
             yield block

@@ -4,19 +4,21 @@
 """
 
 from collections.abc import Iterator, Mapping, Sequence
+from itertools import takewhile
 
 import msgspec
 
 from consensus.beacon.block_items import SETTLE_KIND, Settle
 from consensus.encoding import decode_as, encode
 from consensus.light_client import FinalHeader
-from consensus.protocol.messages import BlockFlag, body_leaves
+from consensus.protocol.messages import body_leaves
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import RollResult
 from node.game.rules import BetKey
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.lineage import GameStep, Lineage, ProvedMove
+from node.proofs.reader import GameReader, SkippedError, advice_text
 from node.proofs.receipt import (
     ExecutedOperation,
     OperationPart,
@@ -27,7 +29,7 @@ from node.proofs.receipt import (
 )
 from node.proofs.replay import MissingError, ReplayedBlock, finality_of
 from node.proofs.verifier import BUNDLE_BYTES_MAX, MAGIC, NO_BLOCK, Bundle, RollPart, SessionPart
-from node.replica.epoch_change import EpochChange, build_epoch_change, leaf_of, member_leaves
+from node.replica.epoch_change import EpochChange, leaf_of, member_leaves
 from node.replica.execution import item_kind
 from node.replica.state import (
     RECEIPTS_PER_LEAF,
@@ -36,6 +38,10 @@ from node.replica.state import (
     receipt_leaves,
     state_roots,
 )
+
+
+class TooLargeError(OperatorError):
+    """A proof would have more bytes than a verifier accepts."""
 
 
 class PlacedBet(msgspec.Struct, frozen=True, kw_only=True):
@@ -48,23 +54,22 @@ class PlacedBet(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Prover:
-    """Re-executes a stored game to build one encoded proof bundle or one list.
+    """Builds one encoded proof bundle or one list from a stored game.
 
-    As it goes, it keeps the proof of each epoch change, and each block that closed the betting for
-    a roll that is not settled yet. Every method raises `RefutedError` if the chain is invalid, and
-    `MissingError` if it is incomplete.
+    Every method raises `RefutedError` if the blocks that it executes are invalid, and
+    `MissingError` if they are incomplete. That is a `SkippedError` if the node never had them.
     """
 
-    def __init__(self, lineage: Lineage) -> None:
+    def __init__(self, lineage: Lineage, reader: GameReader | None = None) -> None:
+        """Prove from `lineage`. Pass a `reader` of it to use a cache or a time limit."""
         self._lineage, self._table, self._newest = lineage, lineage.table, lineage.newest
-        self._gap = range(0)  # The latest heights that the replay had to skip.
-        self._closing_blocks: dict[int, ReplayedBlock] = {}  # By the beacon's roll number.
-        self._epochs: list[EpochChange] = []
-        self._blocks = self._replay()
+        self._reader = reader or GameReader(lineage)
+        self.gaps: list[range] = []
+        """The heights that were skipped between the steps that this prover has read."""
 
     def list_operations(self) -> Iterator[tuple[ExecutedOperation, Mapping[int, str]]]:
         """Yield every accepted operation in order, with the members' names after its block."""
-        for block in (step for step in self._blocks if isinstance(step, ReplayedBlock)):
+        for block in (step for step in self._steps() if isinstance(step, ReplayedBlock)):
             names = block.state.membership.names()
             for done in operations_of(block.body, block.state.result):
                 if not done.receipt.code:
@@ -84,10 +89,10 @@ class Prover:
 
     def prove_bet(self, bet_id: BetId) -> bytes:
         """Prove how a bet ended. Raises `OperatorError` if it does not exist or has not ended."""
-        first, done = self._replay_until(bet_id)
+        first, done = self._find_operation(bet_id)
         part, placed = self._operation_part(first, done), accepted_bet(done, bet_id)
         tracker, slot = BetTracker(done.player, placed, bet_id), placed.session
-        rolls = []
+        rolls, steps = [], self._steps(bet_id.height)
         step: GameStep = first
         last_steps = [step]  # The steps whose layouts would show that the bet was taken down.
         while not tracker.is_decided and tracker.find(ProvedSession.of(step.state, slot)):
@@ -96,11 +101,11 @@ class Prover:
                     f"bet {bet_id.text} is still on the layout in the newest block, "
                     f"{self._newest}; try again after a roll decides it"
                 )
-            step = next(self._blocks)
+            previous, step = step, next(steps, step)
             last_steps = [last_steps[-1], step]
             is_gone = tracker.find(ProvedSession.of(step.state, slot)) is None
-            if is_gone and step.before.height in self._gap:
-                raise MissingError(f"the end of bet {bet_id.text} is unknown{self._gap_text()}")
+            if step is previous or (is_gone and step.before.height > previous.state.height):
+                raise self._skipped(f"the end of bet {bet_id.text}", previous.state.height + 1)
             for result in step.state.result.rolls:
                 if result.session == slot and (tracker.row_of(result) or is_gone):
                     closed = ProvedSession.of(self._closed_state(step, slot), slot)
@@ -112,24 +117,28 @@ class Prover:
         down = [] if tracker.is_decided else [self._session_part(last, slot) for last in last_steps]
         return self._encode((first, step), (part,), bet_id.part or 0, rolls, down)
 
-    def prove_roll(self, number: int, serial: int | None) -> bytes:
+    def prove_roll(self, number: int, serial: int | None, height: int | None = None) -> bytes:
         """Prove roll `number` of a session. Raises `OperatorError` if it does not exist.
 
         `serial` is the session's serial number. None selects the most recent roll with that number
-        in any session.
+        in any session. Pass the `height` at which the store lists the roll, or else the whole game
+        is searched.
         """
+        steps = self._steps() if height is None else [self._step_at(height, f"roll {number}")]
         newest = None
-        for block in self._blocks:
-            for result in block.state.result.rolls:
+        for step in steps:
+            for result in step.state.result.rolls:
                 if result.number == number and serial in (None, result.serial):
-                    newest = block, self._roll_part(block, result)
-        if newest is None:
-            raise OperatorError(
-                f"there is no settled roll {number} in the blocks up to {self._newest}"
-                + self._gap_text()
-            )
-        block, part = newest
-        return self._encode((block, block), rolls=[part])
+                    newest = step, result
+        if newest is not None:
+            step, result = newest
+            return self._encode((step, step), rolls=[self._roll_part(step, result)])
+        if (keepers := self._reader.keepers_of_roll(number, serial)) is not None:
+            raise SkippedError(f"roll {number}", keepers)
+        raise OperatorError(
+            f"there is no settled roll {number} in the blocks up to {self._newest}"
+            + "".join(f"; {text}" for text in self.gap_texts())
+        )
 
     def prove_operation(self, wanted: BetId) -> bytes:
         """Prove the result of an operation.
@@ -137,7 +146,7 @@ class Prover:
         Raises:
             OperatorError: It does not exist, or is an accepted bet, which needs `prove_bet`.
         """
-        block, done = self._replay_until(wanted)
+        block, done = self._find_operation(wanted)
         if bets_of(done.operation) and not done.receipt.code:
             raise OperatorError(
                 f"operation {wanted.index} of block {wanted.height} placed a bet: prove it "
@@ -145,40 +154,37 @@ class Prover:
             )
         return self._encode((block, block), (self._operation_part(block, done),))
 
-    def _replay(self) -> Iterator[GameStep]:
-        height = 0
-        for step in self._lineage.replay():
-            state = step.state
-            self._gap, height = range(height + 1, state.height) or self._gap, state.height
-            yield step
-            if isinstance(step, ProvedMove):
-                self._closing_blocks = {}
-                continue
-            self._closing_blocks = {
-                roll: self._closing_blocks.get(roll, step) for roll in state.closed
-            }
-            if step.header.flags == BlockFlag.SEAL and step.header.chain_id == self._table.chain_id:
-                self._epochs.append(build_epoch_change(state.result, self._finality_proof(step)))
+    def gap_texts(self) -> Iterator[str]:
+        """Yield a message for each of `gaps`, with the players who may have those blocks."""
+        for gap in self.gaps:
+            advice = advice_text(self._reader.keepers_of_height(gap[-1]))
+            yield f"this computer skipped blocks {gap[0]} to {gap[-1]}, so {advice}"
 
-    def _gap_text(self) -> str:
-        """Return the end of an error message if earlier blocks are missing, or else ""."""
-        if not self._gap:
-            return ""
-        return (
-            f"; this computer lacks blocks between {self._gap[0]} and {self._gap[-1]}, "
-            "so ask a player whose computer has stayed"
-        )
+    def _steps(self, height: int = 0) -> Iterator[GameStep]:
+        """Yield the steps above `height` that the node has."""
+        for step in self._reader.steps(height + 1):
+            if step.state.height > height:
+                self.gaps += filter(None, [range(height + 1, step.state.height)])
+                height = step.state.height
+                yield step
+        self.gaps += filter(None, [range(height + 1, self._newest + 1)])
 
-    def _replay_until(self, wanted: BetId) -> tuple[ReplayedBlock, ExecutedOperation]:
-        for block in self._blocks:
-            if block.state.height != wanted.height:
-                continue
-            if isinstance(block, ProvedMove):
-                raise OperatorError(f"block {wanted.height} is a move, which has no operations")
-            return block, find_operation(block.body, block.state.result, wanted.index)
-        raise OperatorError(
-            f"there is no block {wanted.height}; the newest is {self._newest}{self._gap_text()}"
-        )
+    def _step_at(self, height: int, subject: str) -> GameStep:
+        """Return the step at `height`, which the proof of `subject` needs."""
+        if not 0 < height <= self._newest:
+            raise OperatorError(f"there is no block {height}; the newest is {self._newest}")
+        if (step := self._reader.step_at(height)) is None:
+            raise self._skipped(subject, height)
+        return step
+
+    def _skipped(self, subject: str, height: int) -> SkippedError:
+        return SkippedError(subject, self._reader.keepers_of_height(height))
+
+    def _find_operation(self, wanted: BetId) -> tuple[ReplayedBlock, ExecutedOperation]:
+        block = self._step_at(wanted.height, f"an operation of block {wanted.height}")
+        if isinstance(block, ProvedMove):
+            raise OperatorError(f"block {wanted.height} is a move, which has no operations")
+        return block, find_operation(block.body, block.state.result, wanted.index)
 
     def _encode(
         self,
@@ -190,7 +196,12 @@ class Prover:
     ) -> bytes:
         """Encode a `Bundle` whose oldest and newest steps are `span`."""
         table, (first, last) = self._table, span
-        changes = tuple(encode(each) for each in self._epochs if each.height < last.state.height)
+        changes = tuple(
+            takewhile(
+                lambda change: decode_as(change, EpochChange).height < last.state.height,
+                (change for _, change in sorted(self._lineage.chain.changes.items())),
+            )
+        )
         moves = [move for move in self._lineage.moves if move.state.height >= first.state.height]
         bundle = Bundle(
             table.descriptor, table.accepts, changes, bet, part,
@@ -201,7 +212,7 @@ class Prover:
         epochs = len(changes) + len(moves)
         data = MAGIC + encode(bundle)
         if len(data) > BUNDLE_BYTES_MAX:
-            raise OperatorError(
+            raise TooLargeError(
                 f"with {len(last.state.game.accounts):,} players and {epochs} changes of "
                 f"validators, this proof would have {len(data)} bytes, "
                 f"but the limit is {BUNDLE_BYTES_MAX}; verify the data directory instead"
@@ -252,7 +263,11 @@ class Prover:
 
         The roll is the one that `block` settled in the game session at `slot`.
         """
-        return self._closing_blocks[_beacon_roll_of(block, slot)]
+        roll = _beacon_roll_of(block, slot)
+        height = next(each.height for each in block.before.beacon.pending if each.roll == roll)
+        if (closing := self._reader.state_at(height)) is None:
+            raise self._skipped(f"the bets on the roll in block {block.header.height}", height)
+        return closing
 
     def _closed_state(self, step: GameStep, slot: int) -> ChainState:
         """Return the state with the bets of the roll that `step` settled in a session."""

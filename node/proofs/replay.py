@@ -20,7 +20,7 @@ from consensus.light_client import (
     trust_genesis,
     trust_next,
 )
-from consensus.protocol.effects import RollLogged, SealLogged
+from consensus.protocol.effects import RollLogged, SealLogged, SnapshotLogged
 from consensus.protocol.messages import (
     BODY_BYTES_MAX,
     BlockFlag,
@@ -30,7 +30,7 @@ from consensus.protocol.messages import (
     Header,
     VoteKind,
 )
-from consensus.simplex.chain import genesis, parse_block
+from consensus.simplex.chain import parse_block
 from node.game.params import GameParams, decode_params
 from node.game.registry import load_games, validate_params
 from node.game.rules import GameRules
@@ -63,6 +63,8 @@ class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
         carried: If another table continues from block `newest`, the proof that it is notarized.
         changes: The encoded `EpochChange` that ended each epoch, by epoch number.
         rolls: Returns the stored rolls in block order.
+        snapshots: Returns the stored states, oldest first.
+        owner: The key id of the node's identity key.
     """
 
     newest: int
@@ -72,6 +74,8 @@ class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
     carried: FinalHeader | None = None
     changes: Mapping[int, bytes] = {}
     rolls: Callable[[], Iterable[RollLogged]] = tuple
+    snapshots: Callable[[], Sequence[SnapshotLogged]] = tuple
+    owner: bytes = b""
 
     @classmethod
     def of(cls, store: Store, seals: Iterable[SealLogged]) -> StoredChain:
@@ -85,6 +89,7 @@ class StoredChain(msgspec.Struct, frozen=True, kw_only=True):
             seals={epoch: seal.certificate for epoch, seal in by_epoch.items()},
             changes={epoch: seal.step for epoch, seal in by_epoch.items()},
             rolls=lambda: store.rolls_above(0),
+            snapshots=lambda: store.all_records(SnapshotLogged), owner=store.owner,
         )  # fmt: skip
 
 
@@ -169,16 +174,31 @@ def replay(context: ChainContext, state: ChainState, chain: StoredChain) -> Iter
     trusted = trust_genesis(context.chain_id, keys, state.height)
     if isinstance(trusted, str):
         raise RefutedError(trusted)
+    yield from replay_from(context, trusted, state, chain)
+
+
+def replay_from(
+    context: ChainContext,
+    trusted: TrustedEpoch,
+    state: ChainState,
+    chain: StoredChain,
+    after: CertifiedBlock | None = None,
+) -> Iterator[ReplayedBlock]:
+    """Like `replay`, but `state` is that at the start of the epoch `trusted`, or `after` a block.
+
+    That block must be of this epoch, and not its last one.
+    """
     mempool = Mempool(context.chain_id, context.verify)
     mempool.prune(state.game.accounts, state.membership)
-    execution = Execution(
-        context, genesis(context.chain_id).hash, state, mempool, lambda _state: ()
-    )
+    base = trusted.hash if after is None else BlockHash(Digest(after.final.hash))
+    execution = Execution(context, base, state, mempool, lambda _state: ())
 
     def next_keys(_seal: CertifiedBlock) -> Sequence[bytes]:
         return execution.final.membership.validators(context.chain_id).keys
 
-    for block in certified_blocks(trusted, state.time_ms, chain, context.verify, next_keys):
+    for block in certified_blocks(
+        trusted, state.time_ms, chain, context.verify, next_keys, after=after
+    ):
         if execution.final.is_sealed:
             opened = open_epoch(execution.final, block.trusted.hash)
             execution = Execution(context, block.trusted.hash, opened, mempool, lambda _state: ())
@@ -199,6 +219,8 @@ def certified_blocks(
     chain: StoredChain,
     verify: Verify,
     next_keys: Callable[[CertifiedBlock], Sequence[bytes]],
+    *,
+    after: CertifiedBlock | None = None,
 ) -> Iterator[CertifiedBlock]:
     """Yield the blocks of a chain after every check of `replay` that needs no execution.
 
@@ -209,9 +231,12 @@ def certified_blocks(
         verify: The signature verification function.
         next_keys: Returns the verified keys of the validators after an epoch's last block. It is
             called after that block was yielded.
+        after: A block of that epoch after which to begin instead. `time_ms` is then its time.
     """
     parent: tuple[BlockHash, Header | None] = (trusted.hash, None)
-    for height in range(trusted.height + 1, chain.newest + 1):
+    if after is not None:
+        parent = BlockHash(Digest(after.final.hash)), after.header
+    for height in range((after.header if after else trusted).height + 1, chain.newest + 1):
         block = _certified_block(trusted, parent, chain, height, verify)
         if block.header.time_ms <= time_ms:
             raise RefutedError(f"block {height}: its time is not after its parent's")

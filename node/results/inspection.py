@@ -231,6 +231,16 @@ def find_roll(table_dir: TableDir, number: int, session: int | None) -> SettledR
     )
 
 
+def roll_height(table_dir: TableDir, number: int, session: int | None) -> int | None:
+    """Return the height of the roll that `find_roll` finds, or None if it finds none."""
+    try:
+        return find_roll(table_dir, number, session).height
+    except OperatorError as error:
+        if error.code is not ErrorCode.NOT_FOUND:
+            raise
+        return None
+
+
 def _candidate_rolls(
     table_dir: TableDir, table: Table, number: int, session: int | None
 ) -> Iterator[RollLogged]:

@@ -72,6 +72,7 @@ FINALS_PER_PRUNING = 64
 inserting, whereas a batch frees whole pages.
 """
 SNAPSHOTS_KEPT = 2
+"""The newest snapshots that are kept. Downloaded ones stay too, because proofs start there."""
 ROW_HASH_BYTES = 16
 _SUM_MODULUS = 2 ** (8 * ROW_HASH_BYTES)
 _LOW_64_BITS = 2**64 - 1
@@ -721,7 +722,9 @@ class NodeStore(Store):
                 manifest.old[table.name].add(row_hash)
         manifest.base = height
         newest_query = "SELECT height FROM snapshots ORDER BY height DESC LIMIT ?"
-        self._delete(_SNAPSHOTS, f"height NOT IN ({newest_query})", (SNAPSHOTS_KEPT,))
+        has_parent = "EXISTS (SELECT 1 FROM finals WHERE finals.height = snapshots.height - 1)"
+        where = f"height NOT IN ({newest_query}) AND {has_parent}"
+        self._delete(_SNAPSHOTS, where, (SNAPSHOTS_KEPT,))
 
     def _delete(self, table: _Table[LogRecord], where: str, values: Values) -> None:
         query = f"DELETE FROM {table.name} WHERE {where} RETURNING row_hash"  # noqa: S608

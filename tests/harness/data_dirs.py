@@ -78,9 +78,11 @@ def chain_of_records(records: Sequence[LogRecord]) -> StoredChain:
         for record in records
         if isinstance(record, FinalLogged)
     }
-    seals = {
-        record.epoch: record.certificate for record in records if isinstance(record, SealLogged)
-    }
+    seals = [record for record in records if isinstance(record, SealLogged)]
     return StoredChain(
-        newest=max(finals, default=0), final=finals.get, block=blocks.get, seals=seals
+        newest=max(finals, default=0),
+        final=finals.get,
+        block=blocks.get,
+        seals={seal.epoch: seal.certificate for seal in seals},
+        changes={seal.epoch: seal.step for seal in seals},
     )

@@ -2,9 +2,11 @@
 
 from collections import defaultdict
 from collections.abc import Callable, Sequence
+from contextlib import closing
 from functools import cache
 from pathlib import Path
 
+import pytest
 from msgspec.structs import replace
 
 from consensus.crypto.signing import key_id, parse_envelope, verify
@@ -15,15 +17,20 @@ from netsim.model.host import Disk
 from node.game.craps.bets import CrapsBet
 from node.game.operations import CreateSession, PlaceBet, Ready, Roll, Sit
 from node.game.params import encode_params
+from node.group.stored_tables import store_new_table
 from node.proofs.checkpoint import Checkpoint, own_checkpoint
 from node.recording.recorder import EntryValues, RecordedReplica, RecordingTape
 from node.replica.effects import StateSyncCompleted, Submission
 from node.replica.genesis import build_descriptor
+from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.replica.mempool import AnyOperation
 from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica
 from node.replica.state import ChainState
 from node.runtime.runtime import replica_setup
+from node.storage.config import DataDir
+from node.storage.encryption import EncryptedJournal
+from node.storage.journal import NodeJournal
 from node.storage.table_file import Table, member_of, sign_accept
 from tests.harness.craps_cluster import CRAPS, LAN, SCRIPTED_PARAMS
 from tests.harness.scripted_network import ScriptedNetwork
@@ -34,6 +41,7 @@ ANNA, BEN, CARLA = range(3)
 KEYS = member_keys(digest("moving", name.encode()) for name in NAMES)
 PARAMS = replace(SCRIPTED_PARAMS, betting_min_ms=0)
 FIELD = PlaceBet(0, CrapsBet.FIELD, 0, 5)
+PLAY_ATTEMPTS_MAX = 200
 _verify = cache(verify)
 
 
@@ -128,3 +136,50 @@ class MovingGame:
         if host in self.replicas:
             write_data_dir(root, self.table, self.network.hosts[host].disk.records)
         return root
+
+    def write_for_node(self, root: Path, host: int = BEN) -> Path:
+        """Like `write`, but a node with the host's keys can run the tables."""
+        if self.earlier is not None:
+            self.earlier.write_for_node(root, host)
+        store_new_table(data_dir := DataDir(root), self.table)
+        owner, directory = key_id(KEYS[host].identity.public_key), data_dir.require_current().root
+        with closing(NodeJournal(directory, self.table.chain_id, owner)) as store:
+            EncryptedJournal(store, KEYS[host]).append(self.network.hosts[host].disk.records)
+        return root
+
+    def play(self, rolls: int, *hosts: int) -> None:
+        """Play rolls with a field bet of each of `hosts`, who must include Ben."""
+        for before in range(self.rolls, self.rolls + rolls):
+            for host in hosts:
+                self.act(host, FIELD, PlaceBet(0, CrapsBet.PASS, 0, 5), Ready(0))
+            for _ in range(PLAY_ATTEMPTS_MAX):
+                for host in hosts:  # Only the shooter's call counts.
+                    if self.rolls == before:
+                        self.act(host, Roll(0))
+            assert self.rolls == before + 1
+
+    @property
+    def rolls(self) -> int:
+        session = self.replicas[BEN].final.game.sessions[0]
+        return session.rolls if session else 0
+
+
+def game_with_download(patch: pytest.MonkeyPatch) -> MovingGame:
+    """Return a game of 12 rolls. Carla's node sees the first two, and downloads a later state.
+
+    It then stores more snapshots than a store keeps. Her vote ends after the first roll.
+    """
+    patch.setattr("node.replica.replica.SNAPSHOT_BLOCKS", 5)
+    patch.setattr("node.replica.state_sync.SYNC_LAG_BLOCKS", 10)
+    game = MovingGame()
+    game.play(1, ANNA, BEN, CARLA)
+    game.act(CARLA, SetVote(0))
+    game.wait(2 * EPOCH_MS_MIN)
+    game.play(1, ANNA, BEN, CARLA)
+    game.network.crash(CARLA)
+    game.play(5, ANNA, BEN)
+    game.network.boot(CARLA)
+    game.wait(10_000)
+    assert game.synced == [CARLA]
+    game.play(5, ANNA, BEN, CARLA)
+    return game

@@ -63,7 +63,7 @@ class SignedTable(CrapsCluster):
     def operation_part(self, height: int, index: int) -> OperationPart:
         """Return the proof of one receipt, also for a bet, which no bundle may contain alone."""
         prover = self.prover()
-        return prover._operation_part(*prover._replay_until(BetId(height, index)))
+        return prover._operation_part(*prover._find_operation(BetId(height, index)))
 
     def write(self, root: Path, records: Sequence[LogRecord] | None = None) -> Path:
         """Write a data directory with `records`, by default the first node's, and return it."""

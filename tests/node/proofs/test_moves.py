@@ -1,25 +1,22 @@
 """Proofs and audits of a game that has moved to other tables (PROTOCOL 9.4, 15.6)."""
 
 import dataclasses
-import json
 import shutil
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 from msgspec.structs import replace
 
 from consensus.crypto.signing import verify
-from consensus.encoding import decode_as, encode
+from consensus.encoding import encode
 from consensus.evidence import OffenceKind
 from consensus.protocol.effects import BlockLogged
 from consensus.protocol.messages import VoteKind
-from node.cli.main import run_command
 from node.errors import OperatorError
 from node.proofs.certified_state import FalseStateError
 from node.proofs.replay import RefutedError
-from node.proofs.verifier import MAGIC, Bundle
+from node.proofs.verifier import Bundle
 from node.replica.genesis import start_hash
 from node.replica.membership import EPOCH_MS_MIN, SetVote
 from node.replica.state import ChainState, encode_snapshot
@@ -27,35 +24,10 @@ from node.results.evidence import ResultEvidence, read_evidence
 from node.storage.config import DataDir
 from node.storage.table_file import START_FILE, load_table, save_table, sign_accept
 from tests.node.moving_game import ANNA, BEN, CARLA, FIELD, KEYS, MovingGame
+from tests.node.proof_commands import Commands
 from tests.node.proof_fixtures import assert_refuted
 
 pytestmark = pytest.mark.simulation
-
-
-class Commands:
-    """Runs `bitcraps` on one data directory. `bundle` is the last proof."""
-
-    def __init__(self, root: Path, capsys: pytest.CaptureFixture[str]) -> None:
-        self.root, self._capsys = root, capsys
-
-    def run(self, *words: object, code: int = 0) -> str:
-        actual = run_command([*map(str, words), "--data", str(self.root)])
-        output = "".join(self._capsys.readouterr())
-        assert actual == code, output
-        return output
-
-    def json(self, *words: object) -> Any:
-        return json.loads(self.run(*words, "--json"))
-
-    def prove(self, *options: object) -> Any:
-        file = self.root.parent / "proof"
-        file.unlink(missing_ok=True)
-        self.run("prove", *options, "--out", file)
-        self.bundle = decode_as(file.read_bytes().removeprefix(MAGIC), Bundle)
-        return self.json("verify", file)
-
-    def last_bet(self) -> str:
-        return self.run("prove", "--list").splitlines()[-1].split()[0]
 
 
 @pytest.fixture
@@ -196,7 +168,7 @@ def test_computer_that_lacks_the_last_blocks_before_a_move_says_so(cli: Commands
     first.move(BEN).write(cli.root)
     assert cli.json("verify")["skipped"] == [[height + 1, first.replicas[BEN].final.height]]
     for options in ("--roll", 1), ("--bet", cli.last_bet()):
-        assert f"lacks blocks between {height + 1} and" in cli.run("prove", *options, code=2)
+        assert "has stayed at the table (anna" in cli.run("prove", *options, code=2)
     assert "has not stored roll 1" in cli.run("status", "--roll", 1, code=2)
 
 

@@ -315,6 +315,16 @@ def test_new_epoch_votes_are_loaded_although_the_old_epoch_reached_a_higher_view
     assert journal.load().votes == (vote(501), vote(1, epoch=1))
 
 
+def test_store_keeps_a_downloaded_snapshot_beyond_the_newest_two(journal: NodeStore) -> None:
+    for height in (1, 2, 7, 8, 9, 10):
+        block = block_at(height, height)
+        journal.append(
+            [block, final(block), snapshot(block)] if height > 1 else [block, final(block)]
+        )
+    journal.check()
+    assert [each.height for each in journal.all_records(SnapshotLogged)] == [7, 9, 10]
+
+
 def test_store_keeps_two_snapshots_and_loads_from_the_newest(journal: NodeStore) -> None:
     blocks = [block_at(height, height) for height in range(1, 11)]
     for block in blocks:
