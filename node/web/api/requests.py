@@ -1,6 +1,7 @@
 """The API requests, with their handlers, that the owner's and guests' pages use at a table."""
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from fractions import Fraction
 from functools import lru_cache
 from typing import Annotated, cast
@@ -8,6 +9,7 @@ from typing import Annotated, cast
 import msgspec
 import trio
 from msgspec import Meta
+from msgspec.structs import replace
 
 from node.control.api import Caller, Callers, Request, Routes
 from node.control.requests import Submit
@@ -27,11 +29,13 @@ from node.web.http.server import Response
 from node.web.state.app_state import AppState
 from node.web.state.feed import PageState, PlayersPage
 from node.web.state.messages import LiveRequest
-from node.web.state.proofs import PayoutProof, RollReply, SeatProof
+from node.web.state.proofs import PayoutProof, RollReply, SeatProof, stored_payout
 
 ROUTES = Routes()
 ODDS_KEPT = 1_024
 """Number of bets whose odds are cached. That is enough for the catalogs of several tables."""
+GUEST_PROOF_BYTES_MAX = 1 << 20
+"""The largest proof file for a guest. A relay needs 17 s for it, and a page waits for 25 s."""
 
 Number = Annotated[int, Meta(ge=0, le=2**53 - 1)]
 Slot = Annotated[int, Meta(ge=-1, le=2**53 - 1)]
@@ -122,6 +126,20 @@ def _percent(fraction: Fraction) -> str:
     return f"{float(fraction) * 100:.2f}"
 
 
+@contextmanager
+def _without_paths(caller: Visitor, *safe: ErrorCode) -> Iterator[None]:
+    """Keep a storage error from a guest, unless its code is `not_found` or `safe`."""
+    try:
+        yield
+    except OperatorError as error:
+        if error.code in {ErrorCode.NOT_FOUND, *safe} or caller.is_owner:
+            raise
+        raise OperatorError(
+            "the host's computer cannot read its stored rolls: ask the host to open this roll",
+            ErrorCode.INTERNAL,
+        ) from None
+
+
 @ROUTES.add("GET /rolls/{number}", callers=Callers.EVERYONE)
 class GetRoll(Request, frozen=True):
     """Get a settled roll with its proof.
@@ -141,37 +159,67 @@ class GetRoll(Request, frozen=True):
         for reply in latest.rolls if latest else ():  # The store may not have these yet.
             if (reply.session, reply.number) == (serial, self.number):
                 return reply
-        try:
+        with _without_paths(caller):
             async with caller.thread_turn():
                 roll = await trio.to_thread.run_sync(find_roll, table_dir, self.number, serial)
-        except OperatorError as error:
-            if error.code is ErrorCode.NOT_FOUND or caller.is_owner:
-                raise
-            # A storage error names a local path.
-            raise OperatorError(
-                "the host's computer cannot read its stored rolls: ask the host to open this roll",
-                ErrorCode.INTERNAL,
-            ) from None
         return RollReply(roll.session, roll.number, roll.height, roll.dice, roll.proof.hex())
+
+
+@ROUTES.add(
+    "GET /rolls/{number}/proof", callers=Callers.EVERYONE, media_type="application/octet-stream"
+)
+class GetRollProof(Request, frozen=True):
+    """Get the file that `bitcraps prove --roll` writes, which `bitcraps verify` checks.
+
+    `session` is the serial number of the roll's session. The error is `not_found` if the node does
+    not have the roll, and `refused` if the file is too large: a guest gets at most 1 MiB. After
+    `unavailable`, the node goes on reading the stored game when it is asked again.
+    """
+
+    number: Number
+    session: Number
+
+    async def handle(self, caller: Visitor) -> Response:
+        stored = caller.feed.proofs(await caller.node.at_table()).stored
+        with _without_paths(caller, ErrorCode.UNAVAILABLE, ErrorCode.REFUSED):
+            file = await stored.proof_file(self.session, self.number, caller.thread_turn)
+        await caller.next_turn()
+        if len(file) > GUEST_PROOF_BYTES_MAX and not caller.is_owner:
+            raise OperatorError(
+                f"this proof has {len(file)} bytes, but the limit for a guest is "
+                f"{GUEST_PROOF_BYTES_MAX}: ask the host to save it"
+            )
+        return Response(200, file)
 
 
 @ROUTES.add(callers=Callers.EVERYONE)
 class GetPayoutProof(LiveRequest, frozen=True, tag="payout_proof"):
-    """Get the proof of a recent roll, and of its result for the player in `slot`.
+    """Get the proof of a roll, and of its result for the player in `slot`.
 
-    `session` is a serial number. The reply is empty unless `chain` is the id of the node's table.
+    `session` is a serial number. With `payouts`, the reply has the roll too. The reply is empty
+    unless `chain` is the id of the node's table. The errors are those of `GetRollProof`.
     """
 
     chain: str
     session: Number
     roll: Number
     slot: Slot = -1
+    payouts: bool = False
 
     async def handle(self, caller: Visitor) -> PayoutProof:
         table = await caller.node.at_table()
         if table.runtime.table.chain_id.hex() != self.chain:
             return PayoutProof()
-        return caller.feed.proofs(table).payout(self.session, self.roll, self.slot)
+        proofs = caller.feed.proofs(table)
+        if not self.payouts and (reply := proofs.recent_payout(self.session, self.roll, self.slot)):
+            return reply
+        with _without_paths(caller, ErrorCode.UNAVAILABLE):
+            roll = await proofs.stored.roll(self.session, self.roll, caller.thread_turn)
+        await caller.next_turn()
+        reply = stored_payout(roll, self.slot)
+        if self.payouts and roll.view is not None and caller.node.table is table:
+            return replace(reply, roll=caller.feed.roll_for(table, roll.view, self.slot))
+        return reply
 
 
 @ROUTES.add(callers=Callers.EVERYONE)
@@ -188,7 +236,7 @@ class GetSeatProof(LiveRequest, frozen=True, tag="seat_proof"):
         table = await caller.node.at_table()
         if table.runtime.table.chain_id.hex() != self.chain:
             return SeatProof()
-        return caller.feed.proofs(table).seat(self.slot)
+        return await caller.feed.proofs(table).seat(self.slot, caller.thread_turn)
 
 
 class ReportReply(GameReport, frozen=True, kw_only=True):

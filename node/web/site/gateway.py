@@ -173,6 +173,11 @@ class GuestLink:
         """True if `next_datagram` has something to return."""
         return self._owes_reply or self._owes_record or bool(self._output or self._compressed)
 
+    @property
+    def backlog_bytes(self) -> int:
+        """The output that waits beyond what `LINK_BYTES` covers, as after a large response."""
+        return max(0, len(self._output) - 2 * RECORD_BYTES_MAX)
+
     def send_reply(self) -> None:
         """Schedule this node's reply to the guest's handshake, to be sent through the broker.
 
@@ -482,7 +487,7 @@ class Gateway:
             Client(Part.SEATS, link.key.hex()) if is_seated else Client(Part.STRANGERS, NEWCOMERS)
         )
         unread = sum(len(text) for inbox in link.inboxes.values() for text in inbox.messages)
-        link.ticket.hold(client, LINK_BYTES + unread, is_lasting=True)
+        link.ticket.hold(client, LINK_BYTES + unread + link.backlog_bytes, is_lasting=True)
         return client
 
     def _drop(self, link_id: bytes) -> None:
@@ -546,6 +551,8 @@ class Gateway:
         if not isinstance(response, Upgrade):
             ticket.hold(self._identify(link), size + COPIES * len(response.body))
             await link.send(request_id, response.status, response.body)
+            if link.backlog_bytes:
+                self._identify(link)
         elif inbox is None:
             link.close()
         else:

@@ -357,6 +357,13 @@ class TablePart:
         payouts = (paid for slot in shown for paid in roll.payouts_by_player.get(slot, ()))
         return replace(roll, payouts=tuple(payouts))
 
+    def roll_for(self, roll: RollView, slot: int) -> RollView:
+        """Return any roll of the game with the payouts that the player at `slot` is sent."""
+        shared = self._shared_roll(roll)
+        if slot >= 0 and (self.ranking.is_crowd or slot not in self.ranking.shown):
+            return replace(shared, payouts=tuple(roll.payouts_by_player.get(slot, ())))
+        return shared
+
     def listing(self, slots: Sequence[int]) -> Json:
         """Return the view's lists by slot, with the entries for `slots` only.
 
@@ -725,6 +732,10 @@ class TableFeed:
     async def players(self, search: str, offset: int) -> PlayersPage:
         """Return a page of players as of the last update. Raises `NoTableError` at no table."""
         return self._part(await self.node.at_table(), -1).players(search, offset)
+
+    def roll_for(self, table: OpenTable, roll: RollView, slot: int) -> RollView:
+        """Return `TablePart.roll_for`, as of the last update."""
+        return self._part(table, -1).roll_for(roll, slot)
 
     async def guest_servers(self) -> tuple[tuple[str, str], ...]:
         """Return the view's `guest_servers` as of the last update. Raises `NoTableError`."""

@@ -3,11 +3,17 @@
 Binary values are in hexadecimal. PROTOCOL 9.4 defines their formats.
 """
 
+from contextlib import suppress
+from typing import Literal
+
 import msgspec
 
 from consensus.encoding import encode
+from node.errors import OperatorError
 from node.lifecycle.open_table import OpenTable
 from node.runtime.recent_blocks import KeptState
+from node.views.table import RollView
+from node.web.state.stored_rolls import StoredRoll, StoredRolls, ThreadTurn
 
 
 class RollReply(msgspec.Struct, frozen=True):
@@ -39,11 +45,33 @@ class AccountProof(msgspec.Struct, frozen=True):
     leaf: str
 
 
+class OriginProof(msgspec.Struct, frozen=True):
+    """An earlier table of the game: its descriptor, and an `epoch-step` for each completed epoch.
+
+    `header` is that of the block at which the game left it, or "" for the start of an epoch.
+    """
+
+    descriptor: str
+    epoch_steps: tuple[str, ...]
+    header: str
+
+
 class PayoutProof(msgspec.Struct, frozen=True):
-    """The proof of a roll and of one player's result. A part that the node lacks is null."""
+    """The proof of a roll and of one player's result. A part that the node lacks is null.
+
+    Attributes:
+        origin: The table of `proof`, if that is an earlier one.
+        roll: The roll with the payouts that the player's state would list, if it was asked for.
+        gap: Why there is no `proof`: the node has `skipped` the roll, or a move has settled it.
+        keepers: For a skipped roll, the players whose computers should have it.
+    """
 
     proof: BlockReply | None = None
     account_proof: AccountProof | None = None
+    origin: OriginProof | None = None
+    roll: RollView | None = None
+    gap: Literal["", "skipped", "moved"] = ""
+    keepers: tuple[str, ...] = ()
 
 
 class SeatProof(msgspec.Struct, frozen=True):
@@ -54,18 +82,21 @@ class SeatProof(msgspec.Struct, frozen=True):
 
 
 class TableProofs:
-    """Gives pages the proofs of one table, from memory. A negative slot means a viewer without one.
+    """Gives pages the proofs of one table. A negative slot means a viewer without one.
 
     Attributes:
         table: The table.
         descriptor: Its encoded descriptor, in hexadecimal.
+        stored: Its stored game, which has the rolls that are no longer in memory.
     """
 
     def __init__(self, table: OpenTable) -> None:
-        """Offer proofs of the blocks that the table's runtime keeps."""
+        """Offer proofs of the blocks that the table's runtime keeps, and of the stored ones."""
         self.table = table
         self.descriptor = encode(table.runtime.table.descriptor).hex()
         self._blocks = table.runtime.recent_blocks
+        table_dir = table.player.data_dir.table_dir(table.runtime.table.chain_id)
+        self.stored = StoredRolls(table_dir, table.runtime.table)
 
     @property
     def latest(self) -> BlockReply | None:
@@ -76,20 +107,39 @@ class TableProofs:
         """Return the proof of a player's account after the block of `latest`."""
         return next((_account_proof(kept, slot) for kept in self._newest_first()), None)
 
-    def payout(self, serial: int, number: int, slot: int) -> PayoutProof:
-        """Return the proofs for a recent roll of the session with this serial number."""
+    def recent_payout(self, serial: int, number: int, slot: int) -> PayoutProof | None:
+        """Return the proofs for a roll of the session with this serial number, if in memory."""
         for kept in self._newest_first():
             if any((roll.session, roll.number) == (serial, number) for roll in kept.state.rolls):
                 return PayoutProof(_block_reply(kept), _account_proof(kept, slot))
-        return PayoutProof()
+        return None
 
-    def seat(self, slot: int) -> SeatProof:
+    async def seat(self, slot: int, turn: ThreadTurn) -> SeatProof:
         """Return the proofs of the validators, and of the identity key in `slot`."""
+        member = self._blocks.member_proof(slot) if slot >= 0 else b""
+        final = self.table.runtime.replica.final
+        if not member and 0 <= slot < len(final.membership.members):
+            with suppress(OperatorError):  # No block has become final since the node's start.
+                kept = await self.stored.state(final.height, turn)
+                member = kept.member_proof(slot) if kept else b""
         steps = tuple(step.hex() for step in self.table.runtime.replica.epoch_changes)
-        return SeatProof(steps, self._blocks.member_proof(slot).hex() if slot >= 0 else "")
+        return SeatProof(steps, member.hex())
 
     def _newest_first(self) -> list[KeptState]:
         return [kept for kept in reversed(self._blocks.rolls) if kept.block.finality]
+
+
+def stored_payout(roll: StoredRoll, slot: int) -> PayoutProof:
+    """Return the proofs for a stored roll, or why it has none."""
+    if roll.view is None:
+        return PayoutProof(gap="skipped", keepers=roll.keepers)
+    if roll.kept is None:
+        return PayoutProof(gap="moved")
+    origin = None
+    if (left := roll.origin) is not None:
+        steps = tuple(step.hex() for step in left.epochs)
+        origin = OriginProof(encode(left.descriptor).hex(), steps, left.header.hex())
+    return PayoutProof(_block_reply(roll.kept), _account_proof(roll.kept, slot), origin)
 
 
 def _block_reply(kept: KeptState) -> BlockReply:

@@ -133,6 +133,10 @@ declare global {
   type Validators = { table: Bytes; epoch: number; keys: Bytes[]; names: string[]; seed: Bytes };
   /** `gameId` is the id of the first table. `lastHeights` has each table's last block that counts. */
   type Lineage = { gameId: string; startHeight: number; lastHeights: Map<string, number> };
+  /** The block at which a game has left a table, with its place in that table's consensus. */
+  type Origin = { block: Bytes; epoch: number; view: number };
+  /** Why a node has no proof of a roll, as it says itself. */
+  type Gap = Partial<Pick<Api<"PayoutProof">, "gap" | "keepers">>;
   type BlockId = { chain: string; height: number };
   type ValidatorSet = Pick<Validators, "epoch" | "names">;
   /** `chips` has each player's net win, by the player's index. */
@@ -145,14 +149,14 @@ declare global {
     seed: string;
   };
   type ProvedState = Pick<PageState, "chain" | "descriptor" | "view" | "proof" | "account_proof"> &
-    Pick<Game, "hasUnknownDealers">;
+    Pick<Game, "hasUnknownDealers" | "server" | "founding_keys">;
   /** `identity` is "" unless the viewer is a guest. */
   type Viewer = { chain: string; descriptor: string; slot: number; identity: string };
   /** What a node says about the validators, an action or a roll. */
   type Claim =
     | { epoch: number }
     | { proof: string; height: number; envelope: Bytes }
-    | { proof: string; account: string };
+    | { proof: string; account: string; origin?: Api<"OriginProof"> | null };
   type Verdict = {
     invalid?: string;
     needsSeatProof?: boolean;

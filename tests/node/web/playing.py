@@ -1,10 +1,14 @@
 """Sit down, bet and roll on the table screen."""
 
+import json
 import re
 from collections.abc import Callable
+from pathlib import Path
+from typing import Any
 
 from playwright.sync_api import Locator, Page, expect
 
+from tests.node.processes import run_checked
 from tests.node.web.interception import Interceptor
 
 Press = Callable[[Locator], None]
@@ -84,3 +88,13 @@ def assert_results(page: Page, accepted: list[bool], stake: int) -> None:
 def place_first_bet(page: Page) -> None:
     expect(page.locator("#players .me:not(.watching)")).to_be_visible()
     bet_on_field(page, 5)
+
+
+def save_proof(page: Page, directory: Path) -> Any:
+    """Save the proof of the roll in the open sheet, and return what `bitcraps verify` says."""
+    with page.expect_download() as started:
+        page.get_by_role("button", name="Save proof").click()
+    file = directory / started.value.suggested_filename
+    started.value.save_as(file)
+    expect(page.locator(".save-result")).to_contain_text(file.name)
+    return json.loads(run_checked("verify", "--json", "--data", directory / "nobody", file)[0])

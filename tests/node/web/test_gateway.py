@@ -60,6 +60,8 @@ class Host:
         self.work()
         if request.path == "/never":
             await trio.sleep_forever()
+        if request.path == "/large":
+            return Response(200, random.Random(1).randbytes(1 << 20))
         if request.path == LIVE_PATH:
             return Upgrade(echo)
         return Response(200, request.address.encode())
@@ -167,6 +169,20 @@ async def test_unread_messages_count_toward_the_memory_and_too_many_close_the_li
         guest.send(FrameKind.MESSAGE, b"", 7)
         await trio.sleep(1)
         assert not host.gateway._links
+
+
+async def test_large_response_counts_toward_the_memory_until_it_is_published(
+    autojump_clock: MockClock,
+) -> None:
+    async with running() as host:
+        guest = await host.connect(LinkClient())
+        guest.send(FrameKind.GET, b"/large", 7)
+        await trio.sleep(1)
+        assert sum(pool.bytes for pool in host.budget.pools.values()) > 1 << 20
+        await trio.sleep(20)
+        guest.send(FrameKind.PING, b"", 0)
+        await trio.sleep(1)
+        assert sum(pool.bytes for pool in host.budget.pools.values()) == limits.LINK_BYTES
 
 
 async def test_lost_record_closes_the_link_and_the_guest_is_told(autojump_clock: MockClock) -> None:

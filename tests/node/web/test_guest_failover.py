@@ -31,7 +31,14 @@ from tests.node.web.guest_host import hosting_table
 from tests.node.web.interception import Interceptor, Sent
 from tests.node.web.live_client import call_once
 from tests.node.web.phones import ask_for_seat, ask_to_restore, sit_down, wait_for_fallbacks
-from tests.node.web.playing import TOO_MUCH, assert_results, bet_on_field, place_first_bet, tap
+from tests.node.web.playing import (
+    TOO_MUCH,
+    assert_results,
+    bet_on_field,
+    place_first_bet,
+    save_proof,
+    tap,
+)
 from tests.node.web.started_games import Game, game
 from transport.base import Address
 
@@ -98,6 +105,8 @@ def test_guest_fails_over_when_serving_node_is_killed(
     expect(phone.locator(".secrets")).to_contain_text(re.compile("(Carl|Dora|Emil)’s secret"))
     phone.get_by_role("button", name="Verify this roll").click()
     expect(phone.locator(".verify-result")).to_contain_text("The roll checks out.")
+    phone.get_by_role("button", name="Rolls and proofs").click()
+    assert save_proof(phone, four_nodes.data_dirs["Anna"])["rolls"][0]["number"] == 1
 
     data = "--data", four_nodes.data_dirs["Carl"]
     match = re.search(

@@ -173,12 +173,12 @@ def test_page_outlasts_restarts_of_its_node_and_has_another_key_for_another_grou
         play_one_roll(guest_url, phone)
         expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
         phone.goto("about:blank")
-    with node_with_guests(friday):  # It no longer has the proof of that roll.
+    with node_with_guests(friday):  # It has the proof of that roll only on its disk.
         phone.goto(guest_url)
         phone.locator("#history button").click()
         phone.get_by_role("button", name="Verify this roll").click()
-        expect(phone.locator(".verify-result")).to_contain_text("signatures")
-        expect(phone.locator("#history .unchecked")).to_have_count(1)
+        expect(phone.locator(".verify-result")).to_contain_text("the house made it")
+        expect(phone.locator("#history li")).to_have_attribute("title", ROLLED_BY_ANNA)
         phone.locator("#sheet .close").click()
         play_one_roll(guest_url, phone)
         expect(phone.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)

@@ -29,7 +29,7 @@ from tests.node.web.apps import running_app
 from tests.node.web.conftest import Visit, play_one_roll
 from tests.node.web.pages import shows
 from tests.node.web.phones import ask_for_seat, phone
-from tests.node.web.playing import bet_on_field
+from tests.node.web.playing import bet_on_field, save_proof
 from tests.node.web.sites import dead_link, serving_site, site
 
 __all__ = ["phone", "site"]
@@ -156,6 +156,8 @@ def test_phone_joins_through_the_site_and_plays_on_without_its_host(
         phone.locator("#history li.verified").first.wait_for()
         phone.locator(".trust").click()
         expect(phone.locator("#sheet")).to_contain_text(f"came from {urlsplit(site).netloc}")
+        phone.get_by_role("button", name="Rolls and proofs").click()
+        assert save_proof(phone, tmp_path)["table_id"] == view["chain"]
 
 
 def test_host_learns_that_distant_phones_need_a_site_and_enters_one(

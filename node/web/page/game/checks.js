@@ -6,7 +6,7 @@ import { isBigScreen, isOwner } from "../lib/viewer.js";
 import { t } from "../texts/catalog.js";
 import { withVerifiedBets } from "../verify/bets.js";
 import { genesisValidators } from "../verify/finality.js";
-import { includesBlock, lineageOf } from "../verify/lineage.js";
+import { areListed, includesBlock, lineageOf } from "../verify/lineage.js";
 import { diceFromProof, fromHex, toHex } from "../verify/proof.js";
 import { hasFailedCheck, reportFailedCheck } from "./failure.js";
 import { feedback } from "./feedback.js";
@@ -29,6 +29,8 @@ export const checks = {
   rollValidity: new Map(),
   /** @type {Map<string, BlockId>} The block that has proven each valid roll, by `rollKey`. */
   rollBlocks: new Map(),
+  /** @type {Map<string, Gap>} Why each unchecked roll has no proof, by `rollKey`. */
+  rollGaps: new Map(),
   isVerifying: false,
   /** @type {Timer} Draws a new check mark if no state update does so first. */
   verifiedRedrawTimer: undefined,
@@ -98,25 +100,10 @@ export function checkedGame(state) {
 }
 
 /**
- * Return true if a table's first validators are distinct computers, under their own names. Anybody
- * can make up a descriptor that gives the players' names to other keys.
- *
- * @param {Validators} validators
- * @param {PageState["founding_keys"]} listed
- */
-function areListed({ keys, names }, listed) {
-  const unused = new Map(listed.map(([name, key]) => [key, name]));
-  const isListed = keys
-    .map(toHex)
-    .every((key, i) => unused.get(key) === names[i] && unused.delete(key));
-  return isListed && keys.length > 0;
-}
-
-/**
  * Follow the changes of validators.
  *
  * @param {GuestTable} verified
- * @param {PageState} state
+ * @param {TableState} state
  */
 async function verifyValidators(verified, state) {
   if (state.view.height === checks.requestedHeight) return;
@@ -181,19 +168,29 @@ export async function verifyRecentRolls() {
     game.recentRolls
       .slice(-historyRolls())
       .findLast((roll) => !checks.rollValidity.has(rollKey(roll)));
-  for (let roll = nextUnverified(); roll; roll = nextUnverified()) {
-    const results = checks.rollValidity; // The map may be replaced during the await.
-    const { chain } = game;
-    const key = rollKey(roll);
-    const { isValid, house, height = 0 } = await verifyRoll(game, roll);
-    if (chain !== game.chain) continue; // The proof may be from the next table.
-    results.set(key, isValid && (typeof house === "string" ? { house } : true));
-    if (isValid) checks.rollBlocks.set(key, { chain, height });
-    if (isValid === false) reportFailedCheck();
-    clearTimeout(checks.verifiedRedrawTimer);
-    checks.verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
-  }
+  for (let roll = nextUnverified(); roll; roll = nextUnverified()) await markRoll(roll);
   checks.isVerifying = false;
+}
+
+/**
+ * Verify a roll, and record the result in `checks`.
+ *
+ * @param {Roll} roll
+ */
+export async function markRoll(roll) {
+  const results = checks.rollValidity; // The map may be replaced during the await.
+  const { chain } = game;
+  const key = rollKey(roll);
+  const { isValid, house, height = 0, reason } = await verifyRoll(game, roll);
+  if (chain !== game.chain) return; // The proof may be from the next table.
+  if (isValid === null && (results.get(key) ?? null) !== null) return;
+  results.set(key, isValid && (typeof house === "string" ? { house } : true));
+  if (isValid) checks.rollBlocks.set(key, { chain, height });
+  if (reason) checks.rollGaps.set(key, reason);
+  else checks.rollGaps.delete(key);
+  if (isValid === false) reportFailedCheck();
+  clearTimeout(checks.verifiedRedrawTimer);
+  checks.verifiedRedrawTimer = setTimeout(redraw, VERIFIED_REDRAW_MS);
 }
 
 /**
@@ -238,7 +235,7 @@ export const cancelVerifiedRedraw = () => clearTimeout(checks.verifiedRedrawTime
  *
  * @param {Game} state
  * @param {{proof?: Bytes, dice: ?number[]}} entry What the node has sent for the sheet.
- * @param {Roll | undefined} roll It is missing if the roll is too old to be in the state.
+ * @param {Roll | undefined} roll It is missing if the node has not sent its payouts.
  * @param {Pick<Roll, "serial" | "number" | "game">} id
  * @returns {Promise<"valid" | "validAlone" | "unsigned" | "invalid" | "unavailable">}
  */

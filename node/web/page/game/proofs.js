@@ -3,6 +3,8 @@
 import { total } from "../lib/total.js";
 import { identity } from "../net/guest.js";
 import { askOnce } from "../net/requests.js";
+import { genesisValidators } from "../verify/finality.js";
+import { areListed } from "../verify/lineage.js";
 import { diceFromProof, digest, fromHex, toHex } from "../verify/proof.js";
 
 const workerScript = new Blob([self.loader.read("worker.js")], { type: "text/javascript" });
@@ -69,21 +71,48 @@ export async function verifyAccepted(state, { height = 0, proof }, envelope, pos
  * @param {Roll} roll
  * @param {number} slot
  */
-function partsFor({ proof, account_proof: account }, { serial, number }, slot) {
+function partsFor({ proof, account_proof: account, origin }, { serial, number }, slot) {
   const secrets = proof?.rolls?.find((roll) => roll.session === serial && roll.number === number);
   const hasAccount = slot < 0 || (account?.slot === slot && account.height === proof?.height);
   if (!proof || !secrets || !hasAccount) return null;
-  return { proof: proof.block, account: account?.leaf ?? "", secrets: fromHex(secrets.proof) };
+  return {
+    proof: proof.block,
+    account: account?.leaf ?? "",
+    origin,
+    secrets: fromHex(secrets.proof),
+  };
 }
+
+/**
+ * Request the proofs of a roll for the viewer, and with `payouts` the roll itself.
+ *
+ * @param {ProvedState} state
+ * @param {Pick<Roll, "serial" | "number">} roll
+ * @returns {Promise<Partial<Api<"PayoutProof">>>}
+ */
+export const askForRoll = ({ chain, view }, { serial, number }, payouts = false) =>
+  askOnce("payout_proof", { chain, session: serial, roll: number, slot: view.me, payouts });
+
+/**
+ * Return the reason that a reply gives for a missing proof.
+ *
+ * @param {Partial<Api<"PayoutProof">>} reply
+ * @returns {Gap}
+ */
+export const gapOf = ({ gap, keepers }) => ({
+  gap,
+  keepers: Array.isArray(keepers) ? keepers.map(String) : [],
+});
 
 /**
  * Verify that a displayed roll and the viewer's net win on it match a final block.
  *
  * @param {ProvedState} state It has the proofs of the latest roll. Others are requested.
  * @param {Roll} roll The roll as the node reported it.
- * @returns {Promise<{isValid: ?boolean, house?: ?string, secrets?: Bytes, height?: number}>}
+ * @returns {Promise<{isValid: ?boolean, house?: ?string, secrets?: Bytes, height?: number,
+ *   reason?: Gap}>}
  *   `isValid` is null if a proof is unavailable or unreadable. `house` is a name if one validator
- *   made the roll alone. `height` is that of the block.
+ *   made the roll alone. `height` is that of the block. `reason` explains a missing proof.
  */
 export const verifyRoll = (state, roll) =>
   compareWithProof(state, roll).catch(() => ({ isValid: null }));
@@ -92,10 +121,13 @@ export const verifyRoll = (state, roll) =>
 async function compareWithProof(state, roll) {
   const { serial, number, dice, payouts } = roll;
   const slot = state.view.me;
-  const query = { chain: state.chain, session: serial, roll: number, slot };
-  const parts =
-    partsFor(state, roll, slot) ?? partsFor(await askOnce("payout_proof", query), roll, slot);
-  if (!parts) return { isValid: null };
+  const offered = partsFor(state, roll, slot) ? state : await askForRoll(state, roll);
+  const parts = partsFor(offered, roll, slot);
+  if (!parts) return { isValid: null, reason: gapOf(offered) };
+  // A fallback could otherwise pass its own dice off as those of an earlier table that it made up.
+  const earlier = parts.origin && genesisValidators(fromHex(parts.origin.descriptor));
+  if (earlier && state.server.url && !areListed(earlier, state.founding_keys))
+    return { isValid: null };
   const { needsSeatProof, rolls, house, height } = await verifyClaim(state, parts);
   const signed = rolls?.find((settled) => settled.serial === serial && settled.number === number);
   if (needsSeatProof || signed?.chips === null) return { isValid: null };

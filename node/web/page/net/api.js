@@ -48,13 +48,15 @@ export const saveAs = (name, href) =>
  *
  * @param {string} path
  * @param {string} name
- * @returns {Promise<?Failure>}
+ * @returns {Promise<(Failure & {code?: string}) | null>}
  */
 export async function download(path, name) {
   try {
     const response = await apiFetch(path);
     if (!response.ok) return failureOf(await readJson(response));
-    saveAs(name, URL.createObjectURL(await response.blob()));
+    // A type that a server has chosen could make a browser open the file as a page of this origin.
+    const file = new Blob([await response.arrayBuffer()], { type: "application/octet-stream" });
+    saveAs(name, URL.createObjectURL(file));
     return null;
   } catch {
     return { error: "" };

@@ -9,7 +9,7 @@ import { verify } from "./ed25519.js";
 import { digest, toHex, uint64Bytes } from "./proof.js";
 
 const VOTE = 1;
-const FINALIZE = 3;
+const [NOTARIZE, FINALIZE] = [1, 3];
 const [SEAL, TAIL] = [1, 2];
 const ACTION_TAG = 0x61; // "a"
 const ENVELOPE_PAYLOAD = [16, -66]; // Between the headers and the signature (PROTOCOL 3).
@@ -134,12 +134,13 @@ export function nextValidators(validators, step) {
  * @param {Decoded[]} certificate
  * @param {number} view
  * @param {Bytes} hash
+ * @param {number} [kind] Another kind of vote to require.
  */
-function verifyCertificate(validators, certificate, view, hash) {
+function verifyCertificate(validators, certificate, view, hash, kind = FINALIZE) {
   const [signers, signatures, ...statement] = certificate;
   const n = validators.keys.length;
   const quorum = n - Math.floor((n - 1) / 3);
-  const vote = encode([FINALIZE, validators.epoch, view, hash]);
+  const vote = encode([kind, validators.epoch, view, hash]);
   ensure(bytesEqual(encode(statement), vote), "certificate is for a different statement");
   const signerIndexes = [...signers].flatMap((byte, i) =>
     [0, 1, 2, 3, 4, 5, 6, 7].filter((bit) => (byte >> bit) & 1).map((bit) => 8 * i + bit),
@@ -165,8 +166,9 @@ function verifyCertificate(validators, certificate, view, hash) {
  *
  * @param {Validators} validators
  * @param {Bytes} finality
+ * @param {Origin} [origin] Where the game has left the validators' table, if it has.
  */
-function verifyFinality(validators, finality) {
+function verifyFinality(validators, finality, origin) {
   const [first, path, certificate] = decode(finality);
   let hash = digest("block", first);
   for (const data of path) {
@@ -176,13 +178,19 @@ function verifyFinality(validators, finality) {
     ensure(bytesEqual(ancestor, hash), "header does not extend the previous block");
     hash = digest("block", data);
   }
+  const [, , lastEpoch, lastView] = decode(path.at(-1) ?? first);
   const [kind, epoch, view, votedHash, signers, signatures] = decode(certificate);
+  // The block from which a game has continued counts even if it is only notarized.
+  const isOrigin = origin && bytesEqual(hash, origin.block);
   verifyCertificate(
     validators,
     [signers, signatures, kind, epoch, view, votedHash],
-    decode(path.at(-1) ?? first)[3],
+    lastView,
     hash,
+    isOrigin && kind === NOTARIZE ? NOTARIZE : FINALIZE,
   );
+  const isCarried = !origin || isOrigin || (lastEpoch - origin.epoch || lastView - origin.view) < 0;
+  ensure(isCarried, "block was not carried to the next table");
   const header = decode(first);
   return { height: header[4], body: header[10], state: header[11], receipts: header[12] };
 }
@@ -272,10 +280,11 @@ function readHistory(leaf, root, slot) {
  * @param {Validators} validators
  * @param {Decoded[]} proof
  * @param {{slot: number, account: Bytes}} player A negative slot needs no account, and wins 0.
+ * @param {Origin} [origin] Where the game has left the validators' table, if it has.
  * @returns {SettledRoll[]}
  */
-export function readRolls(validators, [finality, roots, leaves], { slot, account }) {
-  const { state, receipts } = verifyFinality(validators, finality);
+export function readRolls(validators, [finality, roots, leaves], { slot, account }, origin) {
+  const { state, receipts } = verifyFinality(validators, finality, origin);
   verifyStateRoots(roots, state);
   const history = slot < 0 ? [] : readHistory(decode(account), roots[ACCOUNTS], slot);
   // Only rolls of other sessions in the same block can have pushed a roll out of the history.

@@ -8,6 +8,7 @@ import {
   readRolls,
   verifyMember,
 } from "./finality.js";
+import { verifyOrigin } from "./lineage.js";
 import { fromHex, toHex } from "./proof.js";
 
 /** @type {Validators[]} The verified validator set of each epoch of one table. */
@@ -23,11 +24,12 @@ const provedHeader = ([finality]) => decode(decode(finality)[0]);
  * Return [the validators of its epoch if they are known, its fields] for a proof in hexadecimal.
  *
  * @param {string} text
+ * @param {Validators[]} [known] The epochs of the proof's table.
  * @returns {[Validators | undefined, Decoded[]]}
  */
-function open(text) {
+function open(text, known = epochs) {
   const proof = decode(fromHex(text));
-  return [epochs[provedHeader(proof)[EPOCH_FIELD]], proof];
+  return [known[provedHeader(proof)[EPOCH_FIELD]], proof];
 }
 
 /**
@@ -58,11 +60,14 @@ function check({ chain, descriptor, slot, identity }, claim, { epoch_steps: step
     verifyMember(signers, proof, { slot, identity });
     provenSeat = `${slot} ${identity}`;
   }
-  const [validators, proof] = open(claim.proof);
+  const earlier =
+    "origin" in claim && claim.origin ? verifyOrigin(fromHex(descriptor), claim.origin) : undefined;
+  const [validators, proof] = open(claim.proof, earlier === null ? [] : earlier?.epochs);
   if (!validators) return { needsSeatProof: true };
   if ("envelope" in claim) return { codes: readAction(validators, proof, { ...claim, slot }) };
   const house = validators.keys.length === 1 ? validators.names[0] : null;
-  const rolls = readRolls(validators, proof, { slot, account: fromHex(claim.account) });
+  const player = { slot, account: fromHex(claim.account) };
+  const rolls = readRolls(validators, proof, player, earlier?.origin);
   return { rolls, house, height: provedHeader(proof)[HEIGHT_FIELD] };
 }
 

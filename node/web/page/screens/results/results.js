@@ -19,6 +19,7 @@ import {
   setAlias,
 } from "../../panels/report/report.js";
 import * as sections from "../../panels/report/sections.js";
+import { rollsButton } from "../../panels/roll_sheet/sheet.js";
 import { optionsButton } from "../../panels/screen_options.js";
 import { t } from "../../texts/catalog.js";
 import { cue } from "../../ui/cues.js";
@@ -122,6 +123,7 @@ function options(report) {
     app.has_home && h("button.secondary", { onclick: goHome }, t("results.home")),
     report.data && h("button.secondary", { onclick: openDetails }, t("results.details")),
     pictureButton(report),
+    !isBigScreen && rollsButton(),
   ];
 }
 

@@ -2,19 +2,11 @@
 
 import { isOwner } from "../../lib/viewer.js";
 
-/** @import { ProofEntry } from "./history.js" */
 /** @import { Shown } from "./stage.js" */
 
 export const state = {
   /** @type {Map<string, ?string>} Percent by bet name; null until the node has supplied it. */
   houseEdges: new Map(),
-  /**
-   * A key includes `rollKey`, so a changed roll loses its message.
-   *
-   * @type {Map<string, ProofEntry>}
-   */
-  proofCache: new Map(),
-  selectedRoll: 0, // The number of the roll that the roll sheet shows.
   /** The index of the player whose bets are highlighted on the felt, or -1. */
   highlightedIndex: -1,
   /** @type {Timer} Redraws once a second while one of the table's timers is running. */

@@ -13,6 +13,7 @@ import { howToPlay } from "../../panels/help.js";
 import { openInvite } from "../../panels/invite.js";
 import { urgentNotices } from "../../panels/notices.js";
 import { computersText, openPlayers, setTrustButton } from "../../panels/players.js";
+import { fairnessSection, rollsButton } from "../../panels/roll_sheet/sheet.js";
 import { t } from "../../texts/catalog.js";
 import { muteButton } from "../../ui/cues.js";
 import { openSheet } from "../../ui/dialog.js";
@@ -21,7 +22,6 @@ import { icon } from "../../ui/icons.js";
 import { clockLine } from "./big_screen.js";
 import { failoverNotice } from "./connection.js";
 import { wideScreen } from "./felt.js";
-import { fairnessSection } from "./history.js";
 import { state } from "./state.js";
 
 /**
@@ -105,6 +105,7 @@ function trustSheet() {
     game.startHeight > 0 && level !== "unknown" && h("p", dealersText(game)),
     guestSection,
     game.view.rolls ? fairnessSection(game, game.view.rolls) : h("p", t("table.fairness.noRolls")),
+    rollsButton(),
     receipt && [
       h("h3", t("table.trust.receiptTitle")),
       h("p", t("table.trust.receipt", { ...receipt, bet: betTitle(game, receipt.name) })),
