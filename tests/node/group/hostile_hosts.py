@@ -87,9 +87,9 @@ class Host:
 
 
 @asynccontextmanager
-async def hostile_host(root: Path) -> AsyncIterator[Host]:
+async def hostile_host(root: Path, *, confirms: bool = True) -> AsyncIterator[Host]:
     async with party(root) as group:
-        host = Host(await group.player("Bob", options=NodeOptions(confirms=True)))
+        host = Host(await group.player("Bob", options=NodeOptions(confirms=confirms)))
         async with listening(MAL, GROUP, host.serve, listener_scope=host.listener_scope) as address:
             host.bob.join(
                 format_invite(Invite(GROUP, MAL.identity.public_key, NONCE, (str(address),)))

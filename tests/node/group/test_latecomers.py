@@ -13,10 +13,10 @@ from msgspec.structs import replace
 from node.control.requests import AgreeToLobby, DecideRequest, NextGame, StartGame
 from node.game.operations import PlaceBet, Sit
 from node.game.params import JoinRule, encode_params
-from node.group.presence import SignedRequest
+from node.group.presence import Computer, Consent, SignedRequest
 from node.group.roster import Entry
 from node.lifecycle.node import Joining, NodeOptions
-from node.replica.genesis import Join, lobby_id_of
+from node.replica.genesis import Join, build_descriptor, lobby_id_of
 from node.replica.membership import EndGame
 from node.storage.table_file import member_of, sign_join
 from node.texts import Text
@@ -34,7 +34,7 @@ from tests.node.group.groups import (
     together,
     until_playing,
 )
-from tests.node.group.hostile_hosts import GROUP, hostile_host
+from tests.node.group.hostile_hosts import GROUP, NONCE, TERMS, hostile_host
 from tests.node.group.lobbies import KEYS
 
 pytestmark = pytest.mark.slow
@@ -89,24 +89,26 @@ async def test_ready_approves_no_latecomer_in_a_lobby_that_could_be_larger(tmp_p
         assert [(each.name, each.approved) for each in view.join_requests] == [("Cy", False)]
 
 
-@pytest.mark.usefixtures("two_founders")
-async def test_confirming_fewer_founders_approves_no_latecomer(tmp_path, monkeypatch):
-    monkeypatch.setattr("node.group.autopilot.autopilot.MEMBERS_MAX", 3)
+async def test_draft_with_fewer_founders_than_the_lobby_shows_no_latecomer(tmp_path, monkeypatch):
     monkeypatch.setattr("node.group.next_table.lobby.MEMBERS_MAX", 3)
-    async with party(tmp_path) as group:
-        ann, bob, ghost = [await group.player(name) for name in ("Ann", "Bob", "Ghost")]
-        link = await ann.host(replace(PLAN, seats=3))
-        for player in bob, ghost:
-            player.join(link)
-            await player.lobby()
-        await waiting_for_start(group, "Cy", link)
-        await bob.control.call(AgreeToLobby((await bob.lobby(naming("Cy"))).agreement.shown))
-        shown = (await ann.lobby(naming("Cy"))).agreement.shown
-        await ann.control.call(StartGame(shown, ("Ghost",)))
-        agreement = (await bob.lobby(lambda lobby: lobby.agreement.must_confirm)).agreement
-        await bob.control.call(AgreeToLobby(agreement.shown))
-        await together(ann, bob)
-        assert approved_by(bob) == {"Ann"}
+    invented = sign_join(KEYS[1], lobby_id_of(GROUP), Join(member_of(KEYS[1], "Cy"), 0))
+    async with hostile_host(tmp_path, confirms=False) as host:
+        await host.accept()
+        computers = host.peer.own, host.joiner, Computer(member_of(KEYS[2], "Ghost"))
+        room = host.room(seats=3, computers=computers, stacks=(PARAMS.buy_in,) * 3)
+        lobby = {"hosted": (room,), "requests": (SignedRequest(invented),)}
+        await host.peer.send(**lobby)
+        shown = (await host.bob.lobby(naming("Cy"))).agreement.shown
+        await host.bob.control.call(AgreeToLobby(shown))
+        (consent,) = (await host.peer.hear(lambda presence: presence.consent)).consent
+        draft = build_descriptor(
+            TERMS.name, NONCE, (host.peer.own.member, host.joiner.member), TERMS.params,
+            group=GROUP, nonces={host.joiner.identity: consent.nonce},
+        )  # fmt: skip
+        await host.peer.send(**lobby, consent=(Consent(TERMS, NONCE, draft=(draft,)),))
+        changed = await host.bob.lobby(lambda lobby: lobby.agreement.must_confirm)
+        assert changed.agreement.computers == ("Bob", "Mal")
+        assert not naming("Cy")(changed)
 
 
 @pytest.mark.usefixtures("two_founders")
