@@ -41,6 +41,8 @@ class _NodeHistory:
     names: Sequence[str] = ()
     blocks: dict[int, tuple[str, str]] = field(default_factory=dict)
     """Block hash and state root by height, in hexadecimal. Only a replay gives the root."""
+    inferred: set[int] = field(default_factory=set)
+    """The heights that only a transcript has given to own blocks. They prove no difference."""
     divergence: str = ""
     """Describes where the replay with the current code first differs from the recording, or ""."""
     divergence_ms: int = 0
@@ -81,7 +83,9 @@ def compare(sources: Sequence[Recording]) -> Comparison:
         event_lines = [line for history in (first, *others) for line in history.event_lines()]
         return Comparison(False, (first.divergence, *event_lines))
     for height in sorted({height for history in histories for height in history.blocks}):
-        with_block = [history for history in histories if height in history.blocks]
+        with_block = [
+            each for each in histories if height in each.blocks and height not in each.inferred
+        ]
         if len({history.blocks[height][0] for history in with_block}) > 1:
             return Comparison(False, tuple(_difference_lines(height, with_block)))
     return Comparison(True, _agreement_lines(histories), not any(each.gaps for each in histories))
@@ -97,12 +101,16 @@ def _agreement_lines(histories: Sequence[_NodeHistory]) -> tuple[str, ...]:
     )
     heights = []
     for history in histories:
-        common_heights = history.blocks.keys() & longest.blocks.keys()
+        common_heights = [
+            height
+            for height in history.blocks.keys() & longest.blocks.keys()
+            if history.blocks[height][0] == longest.blocks[height][0]
+        ]
         if not common_heights:
             problem = (
                 f"{history.source.data_dir} and {longest.source.data_dir} have no block in common"
             )
-            raise OperatorError("; ".join((problem, *gap_lines)))
+            raise OperatorError("\n".join((problem, *gap_lines)))
         heights.append(max(common_heights))
     node_names = join_names([history.name for history in histories])
     heights_line = "; ".join(
@@ -141,8 +149,10 @@ def _replay_history(
                     root = effect.header.state_root
                     history.blocks[effect.height] = effect.hash.hex(), root.hex()
         for block in item.findings if isinstance(item, Transcribed) else ():
-            if isinstance(block, SeenBlock) and block.body is not None:
+            if isinstance(block, SeenBlock) and block.height:
                 history.blocks[block.height] = block.hash.hex(), ""
+                if block.body is None:
+                    history.inferred.add(block.height)
         if until_height in history.blocks:
             break
     history.name, history.names = builder.name, builder.names

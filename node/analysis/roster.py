@@ -61,7 +61,7 @@ class Roster:
         validators: The slots of the last known validators.
         validator_counts: The number of validators in each epoch of which it is known.
         height: The height of the state with which the run starts.
-        rules: The table's game, unless this version cannot load it. It only names bets and dice.
+        rules: The table's game, unless this version cannot load it. It only names the bets.
     """
 
     names: tuple[str, ...] = ()
@@ -137,7 +137,7 @@ class Roster:
 
     def text_of(self, operation: AnyOperation | None) -> str:
         """Describe an operation as a verb phrase."""
-        if operation is None or self.rules is None:
+        if operation is None:
             return UNKNOWN_OPERATION
         return operation_text(operation, self.rules, dict(enumerate(self.names)))
 

@@ -369,7 +369,7 @@ def diff(selection: _Selection) -> int:
     tables = selection.require_tables()
     if not (shared := [table for table in tables if len(table.sources) > 1]):
         raise OperatorError("the recordings of that period are from different tables; see --since")
-    codes = set()
+    codes, said = set(), set[str]()
     for table in shared:
         if len(tables) > 1:
             click.echo(f"table {table.short_id}")
@@ -377,12 +377,14 @@ def diff(selection: _Selection) -> int:
             with showing_activity(READING):
                 comparison = compare(table.sources)
         except OperatorError as error:  # Another table may still show a divergence.
-            _print_sanitized(str(error))
+            lines: Sequence[str] = str(error).splitlines()
             codes.add(EXIT_INCONCLUSIVE)
         else:
-            _print_sanitized("\n".join(comparison.lines))
+            lines = comparison.lines
             agreed = EXIT_OK if comparison.is_complete else EXIT_INCONCLUSIVE
             codes.add(agreed if comparison.is_same else EXIT_PROBLEM)
+        _print_sanitized("\n".join(line for line in lines if line not in said))
+        said.update(line for line in lines if line.startswith(gap_line("")))
     return EXIT_PROBLEM if EXIT_PROBLEM in codes else max(codes)
 
 

@@ -233,10 +233,13 @@ def when_text(height: int, time_ms: int) -> str:
     return f"in block {height:,} ({local_time(time_ms):%Y-%m-%d %H:%M %z})"
 
 
-def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int, str]) -> str:
+def operation_text(
+    operation: AnyOperation, rules: GameRules | None, names: Mapping[int, str]
+) -> str:
     """Describe an operation as a verb phrase, such as "take down place 6".
 
-    `names` has the members' names by slot. A member who is missing there is shown by number.
+    `names` has the members' names by slot. A member who is missing there is shown by number, and
+    so is each bet without `rules`.
     """
     target = "".join(names.get(slot, f"player {slot}") for slot in named_slots(operation))
     match operation:
@@ -277,8 +280,8 @@ def operation_text(operation: AnyOperation, rules: GameRules, names: Mapping[int
             return " ".join(re.findall("[A-Z][a-z]*", type(operation).__name__)).lower()
 
 
-def _bet_name(operation: PlaceBet | Reduce | TakeDown | Working, rules: GameRules) -> str:
+def _bet_name(operation: PlaceBet | Reduce | TakeDown | Working, rules: GameRules | None) -> str:
     # A signed operation may name a bet that the game does not have.
-    if (key := BetKey(operation.kind, operation.number)) in rules.bet_keys:
+    if rules and (key := BetKey(operation.kind, operation.number)) in rules.bet_keys:
         return rules.bet_name(key)
     return f"a bet of kind {operation.kind} and number {operation.number}"

@@ -14,6 +14,7 @@ from node.analysis.run_cache import runs_of
 from node.recording.entries import RUN_REPORT, Entry, Input, RunStart
 from node.recording.notes import decode_note
 from node.recording.ring_buffer import RING_DIR, build_ring_files, ring_files
+from tests.frozen import unpack
 from tests.node.analysis.recordings import LogCommand, record_full_nodes
 
 pytestmark = [pytest.mark.slow, pytest.mark.simulation]
@@ -176,6 +177,14 @@ def test_dice_come_from_the_store_beside_the_recording(log: LogCommand, tmp_path
     assert rolls
     rewrite(node, node, unrestorable)
     assert [(each["block"], each["text"]) for each in events(log, node, "roll")] == rolls
+
+
+def test_diff_compares_the_final_blocks_of_both_tables_of_a_game_of_0_5_0(
+    log: LogCommand, tmp_path: Path
+) -> None:
+    unpack("0.5.0", tmp_path)
+    code, output = log("diff", tmp_path / "finished")
+    assert (code, output.count("the same final blocks"), output.count("0.5.0")) == (2, 2, 1)
 
 
 def test_logged_errors_of_0_5_0_are_quoted() -> None:
