@@ -11,6 +11,8 @@ from node import __version__
 
 _RELEASE = re.compile(r"\d{1,4}\.\d{1,4}\.[\w.]{1,20}", re.ASCII)
 _BUILD_FIELD = 3
+_RELEASES_BY_KEY = {"tier": "BitCraps 0.6.0", "skipped": "BitCraps 0.5.0 or earlier"}
+"""Results that name no release are told apart by the keys that later releases have added."""
 
 
 def maker_of_token(token: str) -> str:
@@ -19,9 +21,10 @@ def maker_of_token(token: str) -> str:
 
 
 def maker_of_result(result: Mapping[str, object]) -> str:
-    """Name the maker of a run or sweep, given its JSON result. The key `tier` came with 0.6.0."""
+    """Name the maker of a run or sweep, given its JSON result."""
     release = str(result.get("release") or _release_in(str(result.get("token"))))
-    return _name(release, "BitCraps 0.6.0" if "tier" in result else "BitCraps 0.5.0 or earlier")
+    guesses = (name for key, name in _RELEASES_BY_KEY.items() if key in result)
+    return _name(release, next(guesses, "BitCraps 0.1.0"))
 
 
 def needs_text(maker: str) -> str:

@@ -63,7 +63,8 @@ def report_on(directory: Path) -> str:
     if "seeds" not in result:
         return str(write_report(directory))
     with _reading(directory, "sweep", _other_maker(result)):
-        sweep, runs = msgspec.convert(result | {"note": _note(result)}, Summary), dict[str, str]()
+        fields = {"unreached": []} | result | {"note": _note(result)}  # 0.2.0 has neither key.
+        sweep, runs = msgspec.convert(fields, Summary), dict[str, str]()
         for failure in sweep.failures:
             if failure.token and (directory / (name := failed_run_name(failure.token))).is_dir():
                 runs.setdefault(failure.rule, name)

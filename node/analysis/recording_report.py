@@ -48,10 +48,11 @@ def report_of_recordings(
         OperatorError: Nothing readable was recorded in that range.
     """
     session = summarize_session(tables, since_ms, until_ms)
-    reports, notes, count, gaps = {}, [], len(session.tables), [*session.gaps]
+    reports, notes, count, gaps = {}, [], len(session.tables), list[str]()
+    gaps += (line.removeprefix(gap_line("")) for line in session.gaps)
     for number, (table, summary) in enumerate(session.tables, 1):
         event_filter = EventFilter(since_ms=since_ms, until_ms=until_ms)
-        events = merged_events(table.sources, event_filter, lambda gap: gaps.append(gap_line(gap)))
+        events = merged_events(table.sources, event_filter, gaps.append)
         reports[number], table_notes = _table_report(events, summary, since_ms)
         if count > 1:
             verdict = " had problems" * summary.has_problems

@@ -11,6 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence, Sized
 from contextlib import suppress
 from dataclasses import dataclass, field
+from itertools import islice
 from typing import NamedTuple, TypeAlias
 
 from consensus.beacon.block_items import SETTLE_KIND, Settle
@@ -39,6 +40,11 @@ from node.recording.entries import Input, InputKind, RunStart, decode_recovered
 from node.recording.run_summary import RunReport
 from node.replica.execution import item_kind
 
+PENDING_MAX = 64
+"""The most pending blocks, and the most open rolls, that are searched for each own block.
+
+A table has only a few of either. Without a limit, a forged recording would take quadratic time.
+"""
 RollId: TypeAlias = tuple[int, int]
 """An epoch, and the number that the beacon gave to a roll in it."""
 
@@ -219,8 +225,9 @@ class Transcript:
         if parent is not None:
             block.parent, block.height = parent.hash, parent.height and parent.height + 1
             block.seal = parent.seal if parent.epoch == vote.epoch else b""
-        taken = {roll for each in self._pending_chain(block.parent) for roll in each.rolls}
-        for roll, reveals in self._reveals.items():
+        ancestors = islice(self._pending_chain(block.parent), PENDING_MAX)
+        taken = {roll for each in ancestors for roll in each.rolls[:PENDING_MAX]}
+        for roll, reveals in islice(reversed(self._reveals.items()), PENDING_MAX):
             if roll[0] == vote.epoch and roll not in taken and self._is_quorum(roll[0], reveals):
                 block.rolls.append(roll)
         self._blocks[vote.digest] = block
@@ -253,18 +260,18 @@ class Transcript:
         if block and (tip is None or (block.epoch, block.view) > (tip.epoch, tip.view)):
             self._tip = block
         if kind == VoteKind.FINALIZE:
-            chain = self._pending_chain(digest)
+            chain = [*self._pending_chain(digest)]
             self._awaited.add(chain[-1].parent if chain else digest)
             for each in reversed(chain):
                 self._finalize(each)
 
-    def _pending_chain(self, digest: bytes) -> list[SeenBlock]:
-        """Return a block and its known ancestors, newest first, as far as they are not final."""
-        chain: dict[bytes, SeenBlock] = {}  # A forged vote can make a cycle of own blocks.
-        while digest in self._blocks and digest not in self._final and digest not in chain:
-            chain[digest] = self._blocks[digest]
-            digest = chain[digest].parent
-        return [*chain.values()]
+    def _pending_chain(self, digest: bytes) -> Iterator[SeenBlock]:
+        """Yield a block and its known ancestors, newest first, as far as they are not final."""
+        seen = set()  # A forged vote for an own block can close a cycle.
+        while digest in self._blocks and digest not in self._final and digest not in seen:
+            seen.add(digest)
+            yield self._blocks[digest]
+            digest = self._blocks[digest].parent
 
     def _finalize(self, block: SeenBlock) -> None:
         self._final.add(block.hash)

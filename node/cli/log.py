@@ -92,9 +92,9 @@ def _print_sanitized(text: str) -> None:
     click.echo(isolate_names(printable(text)))
 
 
-def _report_gaps(lines: Iterable[str]) -> int:
-    """Print once each line about what a command could not examine, and return the exit code."""
-    distinct = dict.fromkeys(lines)
+def _report_gaps(gaps: Iterable[str]) -> int:
+    """Print once each part that a command could not examine, and return the exit code."""
+    distinct = dict.fromkeys(map(gap_line, gaps))
     for line in distinct:
         click.echo(printable(line), err=True)
     return EXIT_INCONCLUSIVE if distinct else EXIT_OK
@@ -333,7 +333,7 @@ def show(
         is_empty = False
     if is_empty:
         click.echo(f"no {'readable' if gaps else 'recorded'} events match", err=True)
-    return _report_gaps(map(gap_line, gaps))
+    return _report_gaps(gaps)
 
 
 def _followed(selection: _Selection) -> tuple[Path, Period]:
@@ -403,7 +403,7 @@ def explain(selection: _Selection, bet: BetId) -> int:
     with showing_activity(READING):
         lines, gaps = explain_bet(table.sources, bet)
     _print_sanitized("\n".join(lines))
-    return _report_gaps(map(gap_line, gaps))
+    return _report_gaps(gaps)
 
 
 @log.command()
@@ -468,7 +468,7 @@ def export(selection: _Selection, file: Path) -> int:
         for event in events:  # A whole trace may exceed the memory limit.
             stream.write(b", " + json.dumps(event).encode())
         stream.write(b"]}")
-    return _report_gaps(map(gap_line, gaps))
+    return _report_gaps(gaps)
 
 
 @log.command("report")

@@ -43,6 +43,7 @@ def copy_as(saved: Path, folder: Path, build: str, *removed: str, is_same: bool 
 @pytest.mark.parametrize(
     ("build", "removed", "maker"),
     [
+        ("-", ("tier", "skipped"), "BitCraps 0.1.0"),
         ("-", ("tier", "note"), "BitCraps 0.5.0 or earlier"),
         ("0123456789", (), "BitCraps 0.6.0"),
         ("9.9.0-0123456789", (), "BitCraps 9.9.0"),
