@@ -112,7 +112,8 @@ NEW_SEED = $(or $(SEED),$(shell date +%s))
 NEWEST_PYTHON := python3.15
 WITH_NEWEST := PYTHON=$(NEWEST_PYTHON) VENV=$(VENV)/$(NEWEST_PYTHON)
 # The tests of the code that uses files, sockets and processes most directly.
-WINDOWS_TESTS := tests/transport tests/e2e/test_update.py tests/node/cli/test_cli.py \
+WINDOWS_TESTS := tests/transport tests/e2e/test_update.py tests/e2e/test_frozen_groups.py \
+  tests/node/cli/test_cli.py \
   $(addprefix tests/node/,app control lifecycle network recording results runtime storage terminal)
 
 # Run it once on a release candidate. It installs first, and a failed part does not stop the others.

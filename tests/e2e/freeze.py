@@ -1,7 +1,8 @@
 """Freeze one sample of each stored format: `python -m tests.e2e.freeze [BIN]`.
 
-BIN is the folder with the `bitcraps` and `netsim` of a release. They write every file, and report
-every expected value. This module uses only their commands, their HTTP API and their page.
+BIN is the folder with the `bitcraps` and `netsim` of a release, by default this checkout. They
+write every file, and report every expected value. This module uses only their commands, their HTTP
+API and their page.
 """
 
 import json
@@ -19,7 +20,8 @@ from typing import override
 from playwright.sync_api import Page, expect, sync_playwright
 
 from tests.e2e.rooms import PHONE, on_loopback
-from tests.frozen import ARCHIVE, EXPECTED_FILE, PASSPHRASE, SAMPLES
+from tests.fork_server import QuickPopen
+from tests.frozen import ARCHIVE, EXPECTED_FILE, PASSPHRASE, PHONE_FILE, SAMPLES
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
 from tests.node.processes import UNTIMED_RULES, wait_until
@@ -52,14 +54,16 @@ rolls = 1000
 
 
 class Program:
-    """The commands of a release, which run in the directory `root`."""
+    """The commands in `bin_dir`, or else those of this checkout. They run in `root`."""
 
-    def __init__(self, bin_dir: Path, root: Path) -> None:
+    def __init__(self, bin_dir: Path | None, root: Path) -> None:
         self._bin_dir, self.root = bin_dir, root
 
     def start(self, name: str, *arguments: str, **variables: str) -> subprocess.Popen[str]:
-        return subprocess.Popen(
-            [self._bin_dir / name, *arguments], cwd=self.root, encoding="utf-8",
+        module = "node" if name == "bitcraps" else name
+        command = [str(self._bin_dir / name)] if self._bin_dir else [sys.executable, "-m", module]
+        return QuickPopen(
+            [*command, *arguments], cwd=self.root, encoding="utf-8",
             env=os.environ | {"XDG_CACHE_HOME": str(self.root / "cache"), **variables},
             stdin=subprocess.DEVNULL, stdout=subprocess.PIPE, stderr=subprocess.PIPE,
         )  # fmt: skip
@@ -115,7 +119,10 @@ def play_whole_game(program: Program) -> None:
             app.call(f"requests/{request['id']}/approve", {})
         carla.wait_for_stage("table")
         for app in apps:
-            view = app.wait_for_view(lambda view: len(view["validator_slots"]) == len(apps))
+            app.wait_for_view(lambda view: len(view["validator_slots"]) == len(apps))
+        view = carla.call("table")["view"]
+        if keys := [each["key"] for each in view.get("unapproved", ())]:
+            carla.call("computers/approve", {"keys": keys})
         roll_once(bets | {carla: {"field": 10}})
         carla.stop()
         for app in bets:
@@ -162,7 +169,7 @@ def interrupt_match(program: Program, phone: Page) -> None:
         height = anna.call("table")["view"]["height"]
         ben.wait_for_view(lambda view: view["height"] >= height)
         anna.kill()
-    (program.root / "unfinished/phone.json").write_text(
+    (program.root / "unfinished" / PHONE_FILE).write_text(
         json.dumps(phone.evaluate("({ ...localStorage })")), encoding="utf-8"
     )
 
@@ -233,7 +240,7 @@ def anonymize(entry: tarfile.TarInfo) -> tarfile.TarInfo | None:
     return entry.replace(uid=0, gid=0, uname="", gname="", deep=False)
 
 
-def freeze(bin_dir: Path, parent: Path, phone: Page) -> Path:
+def freeze(bin_dir: Path | None, parent: Path, phone: Page) -> Path:
     """Create the release's folder in `parent`, and return it."""
     with TemporaryDirectory() as temporary:
         program = Program(bin_dir, Path(temporary))
@@ -255,7 +262,7 @@ def freeze(bin_dir: Path, parent: Path, phone: Page) -> Path:
     return target
 
 
-def main(bin_dir: str = str(Path(sys.executable).parent)) -> None:
+def main(bin_dir: str = "") -> None:
     network = Path("/proc/self/ns/net")
     outside = network.readlink()
     enter_private_network()
@@ -264,7 +271,8 @@ def main(bin_dir: str = str(Path(sys.executable).parent)) -> None:
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
-        target = freeze(Path(bin_dir).absolute(), SAMPLES, browser.new_page(viewport=PHONE))
+        phone = browser.new_page(viewport=PHONE)
+        target = freeze(Path(bin_dir).absolute() if bin_dir else None, SAMPLES, phone)
     print(f"Commit {target}, and never change it.")
 
 

@@ -1,0 +1,1 @@
+"""Tests that later releases can read what earlier ones have stored."""
