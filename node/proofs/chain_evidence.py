@@ -1,7 +1,7 @@
 """Check a stored game's chain, certificates and dice without executing it (PROTOCOL 9.5)."""
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 from itertools import islice
 
@@ -77,9 +77,10 @@ def check_chain(
         last = move.checkpoint.position.height
         if last > walk.height:
             skipped.append((walk.height + 1, last))
+            walk.forget_numbers()
         walk.height = last + 1
-        walk.rolls += len(move.rolls)
-        walk.sole_rolls[move.checkpoint.chain_id] += len(move.rolls) * move.checkpoint.is_sole
+        checkpoint = move.checkpoint
+        walk.add_rolls(move.rolls.values(), checkpoint.chain_id, is_sole=checkpoint.is_sole)
     trusted = walk.check(table, chain, chain.newest, None)
     return ChainEvidence(
         table=table, epochs=walk.epochs, moves=tuple(move for move, _ in earlier),
@@ -97,12 +98,31 @@ class _Walk:
         self._verify, self._on_block = verify, on_block
         self.height = self.blocks = self.epochs = self.rolls = self.unstored_rolls = 0
         self.sole_rolls = Counter[bytes]()
+        self._numbers: dict[int, int] = {}  # Of the latest roll, by session.
+        self._has_gap = False
+
+    def forget_numbers(self) -> None:
+        """Accept any number for each session's next roll, because rolls may have been skipped."""
+        self._numbers, self._has_gap = {}, True
+
+    def add_rolls(self, rolls: Iterable[RollLogged], chain_id: bytes, *, is_sole: bool) -> None:
+        """Count checked rolls. A roll's number changes its dice, so it must be the next one."""
+        for roll in rolls:
+            previous = self._numbers.get(roll.session, roll.number - 1 if self._has_gap else 0)
+            if roll.number != previous + 1:
+                raise roll_mismatch(roll)
+            self._numbers[roll.session] = roll.number
+            self.rolls += 1
+            self.sole_rolls[chain_id] += is_sole
 
     def check(
         self, table: Table, chain: StoredChain, final_height: int, count: int | None
     ) -> dict[int, TrustedEpoch]:
         """Check the first `count` blocks, whose rolls are stored up to `final_height`."""
-        stored, epochs = _rolls_by_height(table, chain, final_height), {}
+        stored, epochs = defaultdict[int, list[RollLogged]](list), {}
+        for roll in chain.rolls():
+            if roll.height <= final_height:
+                stored[roll.height].append(roll)
         dice: dict[int, _EpochDice] = {}  # Only of the current epoch.
         for block in islice(self._blocks(table, chain), count):
             trusted, height = block.trusted, block.header.height
@@ -115,8 +135,9 @@ class _Walk:
                 if height <= final_height:
                     raise MissingError(f"a stored roll of block {height} is missing")
                 self.unstored_rolls += unstored
-            self.height, self.blocks, self.rolls = height, self.blocks + 1, self.rolls + len(rolls)
-            self.sole_rolls[table.chain_id] += len(rolls) * (trusted.validators.n == 1)
+                self.forget_numbers()
+            self.add_rolls(rolls, table.chain_id, is_sole=trusted.validators.n == 1)
+            self.height, self.blocks = height, self.blocks + 1
             self._on_block(height)
         for rolls in stored.values():
             raise roll_mismatch(rolls[0])
@@ -137,21 +158,6 @@ class _Walk:
 
         (first,) = prove_epochs(table, (), self._verify)
         return certified_blocks(first, 0, chain, self._verify, next_keys)
-
-
-def _rolls_by_height(
-    table: Table, chain: StoredChain, final_height: int
-) -> dict[int, list[RollLogged]]:
-    """Return the stored rolls, after checking that each session's numbers rise with the height."""
-    rolls, latest = defaultdict(list), dict[int, int]()
-    for roll in (roll for roll in chain.rolls() if roll.height <= final_height):
-        first = roll.number if table.descriptor.continues else 1
-        expected = latest[roll.session] + 1 if roll.session in latest else first
-        if roll.number < expected:
-            raise roll_mismatch(roll)
-        latest[roll.session] = roll.number
-        rolls[roll.height].append(roll)
-    return dict(rolls)
 
 
 def roll_mismatch(roll: RollLogged) -> RefutedError:
