@@ -13,7 +13,7 @@ from typing import override
 
 from consensus.protocol.effects import RollLogged
 from node.errors import OperatorError, trying_to
-from node.storage.files import LOCK_FILE, exists, require_regular
+from node.storage.files import LOCK_FILE, exists, is_locked, require_regular
 from node.storage.journal import RECOVERY_FILES, open_for_reading
 from node.storage.store import STORE_FILE, Store
 
@@ -33,6 +33,10 @@ class _StoreCopy(Store):
 @contextmanager
 def open_copy(directory: Path) -> Iterator[Store]:
     """Like `open_for_reading`, but nothing in `directory` changes. Raises `OperatorError`."""
+    if is_locked(directory):  # A copy could be torn, and the running node has no need of recovery.
+        with closing(open_for_reading(directory)) as live:
+            yield live
+        return
     with trying_to("create a temporary directory"):
         temporary = TemporaryDirectory(prefix="bitcraps-")
     with temporary as copy:
