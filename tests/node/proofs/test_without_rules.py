@@ -133,7 +133,10 @@ def test_newer_layout_is_not_called_corrupt(newer_games: Path, tmp_path: Path, r
     file = newer_games / "settled-by-move/roll-0.proof"
     bundle, proof = bundle_in(file), tmp_path / "proof"
     longer_move = encode([*decode_as(bundle.moves[-1], list[Any]), 0])
-    for changed in [*decode_as(encode(bundle), list[Any]), 0], replace(bundle, moves=(longer_move,)):
+    for changed in (
+        [*decode_as(encode(bundle), list[Any]), 0],
+        replace(bundle, moves=(longer_move,)),
+    ):
         proof.write_bytes(MAGIC + encode(changed))
         output = run("verify", proof, code=2)
         assert output.endswith("cannot read: open it with a newer version of BitCraps\n")
