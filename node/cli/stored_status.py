@@ -3,6 +3,8 @@
 from typing import Any
 
 from consensus.crypto.signing import PublicKey, key_id
+from consensus.encoding import DecodeError
+from node.errors import OperatorError
 from node.proofs.audit import open_store_of
 from node.proofs.without_rules import dice_rules
 from node.results.inspection import state_root_at
@@ -60,7 +62,11 @@ def stored_status(
     summary, rules, fairness = stored_summary(data_dir, table), dice_rules(table.descriptor), None
     with open_store_of(table_dir, table) as store:
         height, owner = max(store.final_height(), table.descriptor.start_height), store.owner
-        root, rolls = state_root_at(store, height), sum(1 for _ in store.rolls())
+        try:
+            root = state_root_at(store, height)
+        except DecodeError as error:
+            raise OperatorError(f"cannot read block {height}, and {missing}: {error}") from None
+        rolls = sum(1 for _ in store.rolls())
         if rules is not None:
             meter = FairnessMeter.of(rules)
             meter.add_all(outcomes_above(store, rules, 0))
