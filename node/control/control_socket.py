@@ -453,7 +453,7 @@ class _ClientConnection:
 
 def _error_of(answer: Mapping[str, Any]) -> OperatorError:
     """Return the exception that a request would have raised in the node's own process."""
-    match code := ErrorCode(answer.get("code", ErrorCode.REFUSED)):  # Version 0.1.0 sends none.
+    match code := ErrorCode(answer["code"]):
         case ErrorCode.NODE_ENDED:
             return NodeEndedError()
         case ErrorCode.NO_TABLE:

@@ -8,14 +8,12 @@ from contextlib import suppress
 
 from node.errors import OperatorError
 from node.storage.config import DataDir
-from node.storage.files import is_locked, is_present, read_if_present, read_status_file, write_file
+from node.storage.files import is_locked, is_present, read_if_present, write_file
 from node.storage.keystore import VERSION
 
 MARK_BYTES_MAX = 256
 """What is read of the mark. A later version may append to its first line."""
 _FORMAT = "rules {}, release {}.{}.{}"
-_APP_LOCK_FILE = "bitcraps-app.lock"
-"""The only file that the app of version 0.1.0 locks while it shows Home."""
 
 
 def _read_mark(data_dir: DataDir) -> tuple[int, ...]:
@@ -46,15 +44,11 @@ def require_not_newer(data_dir: DataDir) -> None:
         )
 
 
-def require_no_other_version(data_dir: DataDir, *, has_lock: bool = False) -> None:
-    """Raise `OperatorError` if a node of another version is running in a directory.
-
-    `has_lock` says that the caller itself holds the directory's lock.
-    """
+def require_no_other_version(data_dir: DataDir) -> None:
+    """Raise `OperatorError` if a node of another version is running in a directory."""
     root = data_dir.root
     # A node writes its mark before it opens its socket. Other commands only take the lock.
-    is_other = not has_lock and _read_mark(data_dir) != VERSION and any(root.glob("*.sock"))
-    if (is_other and is_locked(root)) or read_status_file(root / _APP_LOCK_FILE):
+    if _read_mark(data_dir) != VERSION and any(root.glob("*.sock")) and is_locked(root):
         raise OperatorError(
             f"another version of BitCraps is running in {root}: quit it, then start this one again"
         )
@@ -67,6 +61,5 @@ def write_mark(data_dir: DataDir) -> None:
         OperatorError: This version must not use the directory, or writing fails.
     """
     require_not_newer(data_dir)
-    require_no_other_version(data_dir, has_lock=True)
     if _read_mark(data_dir) != VERSION:
         write_file(data_dir.version_mark, f"{_FORMAT.format(*VERSION)}\n".encode(), replace=True)

@@ -35,7 +35,7 @@ from node.web.http.server import (
     has_own_host,
 )
 from node.web.state.feed import TableFeed
-from node.web.static_files import CONTENT_TYPES, build_id, static_response
+from node.web.static_files import CONTENT_TYPES, static_response
 
 log = logging.getLogger(__name__)
 
@@ -43,8 +43,6 @@ API = f"/api/{API_VERSION}"
 LIVE_PATH = f"{API}/live"
 QUERY_CHARS_MAX = 2 << 10
 """It takes up to 2 ms to parse a query of this size. The longest one of the page holds a link."""
-_EVENT_STREAM = "text/event-stream"
-_BUILD_REQUEST = "GET", f"{API}/app", _EVENT_STREAM
 _BLANK_SVG = b'<svg xmlns="http://www.w3.org/2000/svg"/>'
 """Stands in for the QR code of a link that ended after the page had asked for its picture."""
 
@@ -125,8 +123,6 @@ class BaseServer(ABC):
             return Upgrade(partial(self.live.serve, request))  # Its `hello` says who calls.
         try:
             visitor = self.visitor(request)
-            if (request.method, request.path, request.headers.get("accept")) == _BUILD_REQUEST:
-                return _build_event()
             return await self._route(request, visitor)
         except OperatorError as error:
             is_unauthorized = error.code is ErrorCode.UNAUTHORIZED
@@ -180,13 +176,6 @@ class BaseServer(ABC):
             return link if secrets.compare_digest(link.encode(), feed.site_link.encode()) else ""
         is_known = secrets.compare_digest(invite.encode(), feed.guest_invite.encode())
         return feed.shown_address and guest_link(feed.shown_address, invite if is_known else "")
-
-
-def _build_event() -> Response:
-    """Return the event that makes an open page of 0.3.0 reload (docs/reference/versions.md)."""
-    return Response(
-        200, b"data: %b\n\n" % msgspec.json.encode({"build": build_id()}), _EVENT_STREAM
-    )
 
 
 def _own_origin(request: HttpRequest) -> str:

@@ -8,7 +8,7 @@ from consensus.encoding import encode
 from node.errors import OperatorError
 from node.group.roster import Entry, Roster, load_roster
 from node.storage.config import DataDir
-from node.storage.files import lock_data_dir, status_file, write_atomic
+from node.storage.files import lock_data_dir, write_atomic
 from node.storage.keystore import VERSION
 from node.storage.version_mark import require_no_other_version, write_mark
 
@@ -51,10 +51,6 @@ def test_versions_without_a_mark_are_refused_only_while_they_run(tmp_path: Path)
     (tmp_path / "control.sock").touch()
     with lock_data_dir(tmp_path), pytest.raises(OperatorError, match="quit it"):
         require_no_other_version(data_dir)
-    with status_file(tmp_path / "bitcraps-app.lock") as write_link:
-        write_link("http://127.0.0.1:1/")
-        with pytest.raises(OperatorError, match="quit it"):
-            write_mark(data_dir)
     require_no_other_version(data_dir)
 
 
