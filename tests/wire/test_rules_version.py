@@ -1,7 +1,7 @@
-"""A change of the replicated rules needs a new `NEWEST_RULES`.
+"""A change of the replicated rules needs a new `NEWEST_RULES`, and must spare the older versions.
 
-The golden file has a fingerprint of each record, code, constant and bet that decides a table's
-state. It does not cover the logic of sessions and membership, only their records and constants.
+The golden file has a fingerprint of each record, code and constant that decides a table's state.
+For each rules version, it also has those of each game's bets, and of a script of operations.
 """
 
 import hashlib
@@ -11,21 +11,24 @@ import json
 import pkgutil
 import random
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from enum import IntEnum
+from itertools import product
 from pathlib import Path
 
 import msgspec
 import msgspec.inspect
 import pytest
+from msgspec.structs import replace
 
 import node.game
 from consensus.encoding import Record
 from node.game.craps.params import CrapsParams, VersionedParams
 from node.game.params import GameParams
 from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_in_hand, valid_rules
-from node.game.rules import CatalogEntry, GameRules
-from node.game.versions import NEWEST_RULES
+from node.game.rules import BetKey, CatalogEntry, GameRules
+from node.game.versions import KNOWN_RULES, NEWEST_RULES
+from tests.wire.rules_scripts import play_blocks, play_sessions
 
 ROOT = Path(__file__).parents[2]
 GOLDEN = ROOT / "tests/data/wire/rules.json"
@@ -94,53 +97,86 @@ def behavior(rules: GameRules, entry: CatalogEntry) -> Iterator[object]:
             return
 
 
-def fingerprints() -> dict[str, str]:
-    """Return a short hash of each rule, by the rule's name."""
-    parts = dict(declarations())
+def behaviors(version: int) -> Iterator[tuple[str, object]]:
+    """Yield what the bets, the sessions and the blocks do at a table with this rules version."""
+    base = GameParams(version=KNOWN_RULES.index(version) + 1)
     choices = {name: encode_choice(number) for name, number in NUMBERS.items()}
     choices["crapless"] = encode_choice(CRAPS, CrapsParams(crapless=1))
-    games = {game: valid_rules(GameParams(rules=choice)) for game, choice in choices.items()}
+    games = {game: valid_rules(replace(base, rules=choice)) for game, choice in choices.items()}
     games["a match"] = rules_in_hand(games["craps"], 1)
     for game, rules in games.items():
-        parts[f"bets of {game}"] = [list(behavior(rules, entry)) for entry in rules.bet_catalog()]
-    return {
-        name: hashlib.sha256(str(shape(part)).encode()).hexdigest()[:12]
-        for name, part in sorted(parts.items())
-    }
+        board, keys = rules.opening_board(), (BetKey(*key) for key in product(range(64), range(13)))
+        offered = [
+            (rules.check_bet(board, {}, k, 60), rules.check_reduce(board, {}, k, 1)) for k in keys
+        ]
+        bets = [list(behavior(rules, entry)) for entry in rules.bet_catalog()]
+        yield f"bets of {game}", (offered, bets)
+    for name, params in ("a game", base), ("a match", replace(base, hands=3)):
+        yield f"sessions of {name}", list(play_sessions(params))
+    yield "blocks", [list(play_blocks(base, seed)) for seed in range(40)]
 
 
-def check_rules(path: Path, version: int, rules: Mapping[str, str], *, rewrite: bool) -> None:
-    """Compare `rules` with the file at `path`, which is rewritten only for a higher `version`."""
-    recorded = json.loads(path.read_bytes())
-    if version > recorded["version"]:
-        assert rewrite, "NEWEST_RULES was raised: run `make generated`"
-        path.write_bytes(
-            json.dumps({"version": version, "rules": rules}, indent=1).encode() + b"\n"
+def fingerprints(parts: Iterable[tuple[str, object]]) -> dict[str, str]:
+    """Return a short hash of each rule, by the rule's name."""
+    hashes = {name: hashlib.sha256(str(shape(part)).encode()).hexdigest() for name, part in parts}
+    return {name: hashes[name][:12] for name in sorted(hashes)}
+
+
+def check_rules(path: Path, versions: Mapping[int, Mapping[str, str]], *, rewrite: bool) -> None:
+    """Compare each version's fingerprints with the file, which is rewritten only for a new version.
+
+    Only the newest version has the declarations, and a game that it has added.
+    """
+    recorded = {int(version): rules for version, rules in json.loads(path.read_bytes()).items()}
+    newest = max(versions)
+    assert newest >= max(recorded), "NEWEST_RULES must never go down"
+    assert recorded.keys() <= versions.keys(), "KNOWN_RULES must keep every version"
+    for version in recorded.keys() - {newest}:
+        kept = {name: code for name, code in recorded[version].items() if "." not in name}
+        changed = [name for name, code in kept.items() if versions[version].get(name) != code]
+        assert not changed, (
+            f"tables with rules version {version} would change: {changed}. Make the change depend "
+            "on `rules_version`, so that it applies only from NEWEST_RULES on."
         )
-        return
-    changed = {name: rules.get(name) for name, _ in rules.items() ^ recorded["rules"].items()}
-    assert version == recorded["version"], "NEWEST_RULES must never go down"
+        recorded[version] = kept
+    if newest not in recorded:
+        assert rewrite, "NEWEST_RULES was raised: run `make generated`"
+        recorded[newest] = versions[newest]
+        path.write_bytes(json.dumps(recorded, indent=1).encode() + b"\n")
+    rules = versions[newest]
+    changed = {name: rules.get(name) for name, _ in rules.items() ^ recorded[newest].items()}
     assert not changed, (
         f"the rules have changed: {changed}. Raise NEWEST_RULES in node/game/versions.py, and "
         f"run `make generated`. If you only moved or named something, edit {path.name} by hand."
     )
 
 
-def test_rules_are_those_recorded_for_the_rules_version(rewrite: bool) -> None:
-    check_rules(GOLDEN, NEWEST_RULES, fingerprints(), rewrite=rewrite)
+def test_rules_are_those_recorded_for_each_rules_version(rewrite: bool) -> None:
+    versions = {version: fingerprints(behaviors(version)) for version in KNOWN_RULES}
+    versions[NEWEST_RULES] |= fingerprints(declarations())
+    check_rules(GOLDEN, versions, rewrite=rewrite)
 
 
 @pytest.mark.parametrize("rules", [{}, {"field": "b"}, {"field": "a", "fire": "c"}])
 def test_changed_rules_are_rewritten_only_with_a_higher_version(
     tmp_path: Path, rules: dict[str, str]
 ) -> None:
-    path = tmp_path / "rules.json"
-    path.write_bytes(b'{"version": 2, "rules": {"field": "a"}}')
-    for version, rewrite in ((1, True), (2, True), (2, False), (3, False)):
+    path, old = tmp_path / "rules.json", {"field": "a"}
+    path.write_bytes(b'{"2": {"field": "a", "node.LIMIT": "d"}}')
+    for versions, rewrite in ({1: rules}, True), ({2: rules}, True), ({2: old, 3: rules}, False):
         with pytest.raises(AssertionError, match="NEWEST_RULES"):
-            check_rules(path, version, rules, rewrite=rewrite)
-    check_rules(path, 3, rules, rewrite=True)
-    check_rules(path, 3, rules, rewrite=False)
+            check_rules(path, versions, rewrite=rewrite)
+    check_rules(path, {2: old, 3: rules}, rewrite=True)
+    check_rules(path, {2: old, 3: rules}, rewrite=False)
+
+
+@pytest.mark.parametrize(
+    ("older", "message"), [({2: {"field": "b"}}, "version 2 would change"), ({}, "must keep")]
+)
+def test_older_version_is_never_rewritten(tmp_path: Path, older: dict, message: str) -> None:
+    (path := tmp_path / "rules.json").write_bytes(b'{"2": {"field": "a"}}')
+    with pytest.raises(AssertionError, match=message):
+        check_rules(path, {**older, 3: {"field": "b"}}, rewrite=True)
 
 
 def test_documents_state_the_current_rules_version() -> None:
