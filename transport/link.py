@@ -85,7 +85,7 @@ class Credentials(msgspec.Struct, frozen=True):
     verify: Callable[[bytes, bytes, bytes], bool]
     """Returns True if the signature is valid: `verify(identity, handshake_hash, signature)`."""
     version: tuple[int, ...]
-    """The node's software version as four 16-bit numbers. The link only passes it to the peer."""
+    """The node's software version as four 16-bit numbers, of which the first is its rules."""
     chain_id: bytes = NO_CHAIN
     """The 32-byte id of the table that the node runs or wants to join. The link sends it to the
     peer in the handshake, and does not interpret it.
@@ -143,7 +143,9 @@ async def open_link(
         raise
     else:
         counters.opened += 1
-        return Link(carrier, handshake, hello, counters, started_at)
+        return Link(
+            carrier, handshake, hello, counters, started_at, own_version=credentials.version
+        )
     level = _log_level(refusal)
     log.log(
         level, "link refused remote=%s via=%s reason=%s", *split_remote(carrier.remote), refusal
@@ -250,6 +252,8 @@ class Link:
         hello: _PeerHello,
         counters: Counters,
         started_at: float,
+        *,
+        own_version: tuple[int, ...],
     ) -> None:
         """Wrap a carrier whose handshake is complete. Use `open_link` to create a link."""
         self.peer = hello.identity
@@ -258,6 +262,11 @@ class Link:
         """The chain id that the peer stated in the handshake."""
         self.peer_version = hello.version
         """The software version that the peer stated in the handshake."""
+        self.has_other_rules = hello.version[0] != own_version[0]
+        """True if the first number of that version, the rules version, differs from this side's.
+
+        The two programs cannot read each other's frames then, so the owner must close the link.
+        """
         self.peer_static = handshake.remote_static
         """The peer's Noise static key. It is new at each start of a program, so it distinguishes
         two programs that use the same identity key.

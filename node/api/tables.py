@@ -13,7 +13,7 @@ from node.api.watcher import TableWatcher
 from node.control.control import Control
 from node.control.requests import GetInvite
 from node.errors import OperatorError, unwrap_operator_error
-from node.game.params import encode_params
+from node.game.params import encode_params, with_newest_rules
 from node.game.registry import DEFAULT_GAME, validate_offered_params, validate_params
 from node.group.admission.policy import Approves
 from node.group.roles.lobby_host import NewTable
@@ -70,7 +70,7 @@ async def host_table(
         if (table := _unfinished_table(node)) is None:
             title = default_table_name(config.nickname)
             node.host(config, NewTable(name=title, params=params, seats=seats))
-        elif table.descriptor.params == params:
+        elif with_newest_rules(table.descriptor.params) == params:
             node.resume(config, table)
         else:
             raise OperatorError(

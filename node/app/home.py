@@ -29,11 +29,12 @@ from node.errors import (
     printable_line,
     unwrap_operator_error,
 )
-from node.group.roles.joiner import report_version
+from node.game.params import with_newest_rules
 from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import AtHome, AtTable, Node
 from node.network.interfaces import ADDRESS_POLL_SECONDS, local_addresses
 from node.network.invite import Invite, OtherRulesError, parse_invite
+from node.network.invite_dialing import report_version
 from node.network.mdns import DiscoveredTable
 from node.recording.log_setup import log_failure
 from node.replica.names import TABLE_MARK, name_key, table_nickname
@@ -111,7 +112,7 @@ class Home(OwnerPage):
 
     def _reopen(self, lobby: StoredLobby) -> None:
         plan = NewTable(
-            name=lobby.name, params=lobby.params,
+            name=lobby.name, params=with_newest_rules(lobby.params),
             internet=InternetOptions(enabled=bool(lobby.internet)),
             group=None if lobby.is_first else lobby.group, previous=lobby.previous,
             keeps_stacks=lobby.keeps_stacks,
@@ -350,9 +351,7 @@ class Home(OwnerPage):
         except OtherRulesError as error:
             group, options = error.invite.group, self._node.options.internet
             is_hidden = hides_address(self._data_dir, group, options, config.internet)
-            self._leave_home(
-                partial(_refuse_version, config.nickname, error, is_hidden=is_hidden), ""
-            )
+            self._leave_home(partial(_refuse_version, error, is_hidden=is_hidden), "")
             return
         guest_group = load_app_settings(self._data_dir).guest_group
         self._node.join(config, invite)
@@ -465,13 +464,13 @@ def _parse_link(text: str) -> Invite:
         return parse_invite(text)
 
 
-async def _refuse_version(nickname: str, error: OtherRulesError, *, is_hidden: bool) -> None:
+async def _refuse_version(error: OtherRulesError, *, is_hidden: bool) -> None:
     """Tell the host that a player with another version has tried to join, and raise `error`.
 
     The host is not contacted if the player hides their IP address (`is_hidden`).
     """
     if not is_hidden:
-        await report_version(nickname, error.invite)
+        await report_version(error.invite)
     raise error
 
 

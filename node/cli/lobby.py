@@ -43,11 +43,11 @@ from node.game.registry import valid_rules
 from node.group.admission.policy import Approves
 from node.group.autopilot.settings import GAMES_KEPT, Unattended
 from node.group.cluster import CLUSTER_SECRET_FILE, read_secret
-from node.group.roles.joiner import report_version
 from node.group.roles.lobby_host import NewTable
 from node.group.stored_tables import read_games
 from node.lifecycle.node import Node, NodeOptions
 from node.network.invite import Invite, OtherRulesError
+from node.network.invite_dialing import report_version
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.names import normalize_name, validate_name
 from node.results.result_store import ResultStore
@@ -368,7 +368,7 @@ def join(
         except OtherRulesError as error:
             group = error.invite.group
             if not hides_address(data_dir, group, options.node.internet, config.internet):
-                trio.run(report_version, config.nickname, error.invite)
+                trio.run(report_version, error.invite)
             raise
 
     def begin(node: Node) -> None:
@@ -381,7 +381,7 @@ def join(
 
 
 def _read_cluster_invite(arguments: tuple[str, ...]) -> Invite:
-    """Like `read_invite`, but accept an older version's, because an update changes no command."""
+    """Like `read_invite`, but accept any older version, because an update changes no command."""
     try:
         return read_invite(arguments)
     except OtherRulesError as error:

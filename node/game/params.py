@@ -188,10 +188,6 @@ class GameParams(Record, frozen=True):
         """The version of the rules that the table keeps. All replicated code gets it from here."""
         return KNOWN_RULES[self.version - 1]
 
-    def with_rules_version(self, version: int) -> GameParams:
-        """Return the same parameters and house rules under another of `KNOWN_RULES`."""
-        return msgspec.structs.replace(self, version=KNOWN_RULES.index(version) + 1)
-
 
 def dice_text(params: GameParams) -> Wording:
     """Return the phrase that warns of a table with several sets of dice, or "" if it has one."""
@@ -208,3 +204,8 @@ def encode_params(params: GameParams) -> bytes:
 def decode_params(data: bytes) -> GameParams:
     """Decode the game parameters from a table descriptor; raises `DecodeError`."""
     return decode_as(data, GameParams)
+
+
+def with_newest_rules(data: bytes) -> bytes:
+    """Return encoded parameters with the same house rules for a new game; raises `DecodeError`."""
+    return encode_params(msgspec.structs.replace(decode_params(data), version=len(KNOWN_RULES)))

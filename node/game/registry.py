@@ -214,10 +214,9 @@ def decode_choice(rules: bytes, games: Mapping[int, Game] = GAMES) -> GameChoice
 
 
 def load_games(
-    params: GameParams | bytes, games: Mapping[int, Game] = GAMES
+    params: GameParams, games: Mapping[int, Game] = GAMES
 ) -> Mapping[int, GameRules] | str:
     """Load a table's game as a {game number: rules} mapping, or return an error message."""
-    params = GameParams(rules=params) if isinstance(params, bytes) else params
     choice = decode_choice(params.rules, games)
     if isinstance(choice, str):
         return choice
@@ -240,7 +239,7 @@ def valid_rules(params: GameParams) -> GameRules:
     return rules
 
 
-def rules_of_table(params: GameParams | bytes) -> GameRules | str:
+def rules_of_table(params: GameParams) -> GameRules | str:
     """Load the rules of a table's game under its rules version, or return an error message."""
     loaded = load_games(params)
     return loaded if isinstance(loaded, str) else next(iter(loaded.values()))

@@ -6,10 +6,14 @@ and the phones' addresses follow from them. This module reads no clock.
 
 import hmac
 from collections.abc import Iterable, Iterator
+from contextlib import suppress
 from pathlib import Path
 
-from consensus.encoding import Record, encode
+from msgspec.structs import replace
+
+from consensus.encoding import DecodeError, Record, encode
 from node.errors import DiskError, OperatorError
+from node.game.params import with_newest_rules
 from node.group.presence import (
     DECISIONS_MAX,
     AddressRule,
@@ -104,7 +108,10 @@ class Cluster:
     @property
     def terms(self) -> Terms | None:
         """The terms of the next game, or None until this node has heard of them."""
-        return next((choice.terms for choice in self.choices(NextTerms)), None)
+        for choice in self.choices(NextTerms):  # It may have been stored before an update.
+            with suppress(DecodeError):
+                return replace(choice.terms, params=with_newest_rules(choice.terms.params))
+        return None
 
     def set_host_choices(self, code: bytes, terms: Terms, now_ms: int) -> None:
         """Set the host's terms, and its link unless there is one. Raises `OperatorError`."""

@@ -26,7 +26,7 @@ from node.network.mdns import DiscoveredTable
 from node.storage import keystore
 from node.texts import Text, Wording
 from node.views.lobby import AddressState, AddressView, JoinRequestView
-from node.views.versions import OTHER_RULES_REFUSAL, versions_text
+from node.views.versions import Version, versions_text
 from transport.base import BROKER_PATH, split_remote
 from transport.rate_limit import TokenBucket
 
@@ -58,13 +58,14 @@ class JoinRequestHandler:
     """Handles the join requests of one lobby or table.
 
     Attributes:
-        version_text: A notice that an invited player was refused for their version, or "".
+        version_text: A notice that a computer with another version has tried to join, or "".
         on_block: Is called when the player has blocked an address.
     """
 
     def __init__(self, group: OpenGroup, role: Role, step: Callable[[], None]) -> None:
         """`step` is called after each decision of the player, so that it takes effect at once."""
         self.version_text: Wording = ""
+        self._mismatch: tuple[bytes, Version] = b"", ()  # The computer that it is about.
         self.on_block: Callable[[], None] = lambda: None
         self._group, self._admission, self._role, self._step = group, group.admission, role, step
         self._wakes = TokenBucket(WAKES_PER_SECOND, WAKES_BURST)
@@ -216,6 +217,7 @@ class JoinRequestHandler:
         group, admission = self._group, self._admission
         if (facts := self._role.admission_facts()) is None:
             return {}
+        self._note_turned_away(facts)
         answers = {peer: answer for peer in group.peers if (answer := self._answer(peer, facts))}
         asking = {peer.link.peer for peer in answers}
         for request in admission.waiting:
@@ -225,6 +227,26 @@ class JoinRequestHandler:
         admission.expire(facts, monotonic_ms())
         group.set_roster(group.roster.approve(admission.approved_by_option(facts)))
         return answers
+
+    def _note_turned_away(self, facts: AdmissionFacts) -> None:
+        """Update `version_text` for the computers whose handshake has shown other rules.
+
+        Anybody nearby can be the unknown computer, so only a lobby mentions it.
+        """
+        group = self._group
+        for identity, version in group.peers.take_turned_away():
+            if name := group.known_name(identity):
+                self._note_version(identity, name, version)
+            elif facts.seats and not self.version_text:
+                self._mismatch, self.version_text = (identity, version), Text("versions_unknown")
+        identity, version = self._mismatch
+        if any(p.link.peer == identity and p.link.peer_version != version for p in group.peers):
+            self._mismatch, self.version_text = (b"", ()), ""  # It has been updated.
+
+    def _note_version(self, identity: bytes, name: str, version: Version) -> None:
+        own = self._role.own.member.nickname, keystore.VERSION
+        self._mismatch = identity, version
+        self.version_text = versions_text([own, (name, version)])
 
     def _answer(self, peer: Peer, facts: AdmissionFacts) -> Answer | None:
         """Handle a peer's join request, and return the answer, or None if none is needed.
@@ -252,12 +274,7 @@ class JoinRequestHandler:
         link, sender = peer.link, presence.sender.member
         envelope, is_invited = presence.requests[0].envelope, self.is_invited(peer)
         if is_invited and link.peer_version != keystore.VERSION:
-            own_name = self._role.own.member.nickname
-            self.version_text = versions_text(
-                [(own_name, keystore.VERSION), (sender.nickname, link.peer_version)]
-            )
-        if link.peer_version[0] != NEWEST_RULES:
-            return Answer(refusal=OTHER_RULES_REFUSAL)
+            self._note_version(link.peer, sender.nickname, link.peer_version)
         is_nearby = (
             self._is_open_to_nearby and not presence.secret and link.path.name != BROKER_PATH
         )
@@ -267,6 +284,9 @@ class JoinRequestHandler:
             return refusal_answer(Text("join_link_expired"))
         if not _is_own_request(envelope, presence.sender, facts.chain_id):
             return Answer(refusal="the join request is not that of this computer")
+        is_new = member_with(facts.membership, link.peer) is None
+        if is_new and facts.params.rules_version != NEWEST_RULES and not facts.membership.has_ended:
+            return refusal_answer(Text("join_older_game"))  # It would not take its seat.
         signed = SignedRequest(envelope, int(is_invited))
         source = address_group(link.remote.rpartition(":")[0].strip("[]"))
         answer = self._admission.receive(facts, signed, source, monotonic_ms(), LINGER_MS)

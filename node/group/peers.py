@@ -8,6 +8,7 @@ link, and reads the peer's frames at a limited rate.
 import logging
 import math
 import time
+from collections import deque
 from collections.abc import Awaitable, Callable, Iterator
 from contextlib import suppress
 from dataclasses import dataclass
@@ -18,18 +19,17 @@ import trio
 from msgspec.structs import replace
 
 from consensus.encoding import DecodeError
-from node.game.versions import NEWEST_RULES
 from node.group.next_table.facts import PeerLink
 from node.group.presence import (
     PRESENCE_BYTES_MAX,
     Presence,
     parse_presence,
-    parse_presence_of_other_rules,
     presence_frame,
 )
 from node.network.channel import Channel
 from node.network.frames import ServiceFrame
 from node.network.mesh import PAUSE_FACTOR, Mesh
+from node.views.versions import Version
 from node.watched import Watched
 from transport.base import LinkClosed, LinkFault, split_remote
 from transport.endpoint import NON_MEMBER_LINKS_MAX
@@ -65,6 +65,8 @@ Two such nodes replace each other's links to a table's members about every 5 s.
 KEYS_WATCHED = 256
 PROGRAMS_WATCHED = 4
 """How many identity keys, and how many processes per key, are tracked to detect copied keys."""
+TURNED_AWAY_MAX = 16
+"""How many computers with another rules version are kept until the next step reads them."""
 
 Send: TypeAlias = Callable[[bytes], Awaitable[None]]
 
@@ -203,6 +205,7 @@ class Peers:
         self._peers: dict[Link, Peer] = {}  # Oldest first.
         self._programs: dict[bytes, _Programs] = {}  # By identity key; the latest link last.
         self._closed = Watched(0)
+        self._turned_away = deque[tuple[bytes, Version]](maxlen=TURNED_AWAY_MAX)
         self._strangers_turns, self._known_turns = _Turns(), _Turns()
 
     def __iter__(self) -> Iterator[Peer]:
@@ -223,6 +226,12 @@ class Peers:
     def presences(self) -> dict[bytes, Presence]:
         """Return each peer's status message by identity key, from its newest link that has one."""
         return {identity: presence for identity, (_, presence) in self.heard().items()}
+
+    def take_turned_away(self) -> list[tuple[bytes, Version]]:
+        """Return the key and version of each computer with other rules, since the last call."""
+        turned_away = list(self._turned_away)
+        self._turned_away.clear()
+        return turned_away
 
     def check_copies(self) -> set[bytes]:
         """Return the identity keys that two running programs have recently used at the same time.
@@ -290,8 +299,13 @@ class Peers:
     async def serve(self, link: Link) -> LinkFault | None:
         """Serve a link to a computer that is not at this node's table, until the link ends.
 
-        Returns the fault that ended the link, if any. The caller closes the link.
+        Returns the fault that ended the link, if any. The caller closes the link. Nothing is sent
+        to a computer with another rules version, or read from it.
         """
+        if link.has_other_rules:
+            self._turned_away.append((link.peer, link.peer_version))
+            self._on_change()
+            return None
         for old in self._group_links(link.peer)[: 1 - LINKS_PER_PEER]:
             old.scope.cancel()
         peer = Peer(link, is_member=False, is_stranger=not self.knows(link.peer))
@@ -356,10 +370,8 @@ class Peers:
         may_list_members = is_asking and not peer.is_member
         if len(frame) > PRESENCE_BYTES_MAX and not may_list_members:
             return False
-        has_same_rules = peer.link.peer_version[0] == NEWEST_RULES
-        parse = parse_presence if has_same_rules else parse_presence_of_other_rules
         try:
-            presence = parse(frame, peer.link.peer)
+            presence = parse_presence(frame, peer.link.peer)
         except DecodeError as error:
             log.info(
                 "presence refused remote=%s via=%s reason=%s",

@@ -5,7 +5,6 @@ and again whenever it changes. Each presence replaces the previous one, and coun
 link is open. An optional field is a tuple with at most one item.
 """
 
-from contextlib import suppress
 from functools import lru_cache
 from typing import Annotated, TypeAlias
 
@@ -17,8 +16,6 @@ from consensus.encoding import (
     DecodeError,
     Record,
     Uint,
-    convert_as,
-    decode,
     decode_as,
     digest,
     encode,
@@ -354,23 +351,6 @@ def parse_presence(frame: bytes, sender: bytes) -> Presence:
     if problem := next(filter(None, problems), None):
         raise DecodeError(problem)
     return presence
-
-
-def parse_presence_of_other_rules(frame: bytes, sender: bytes) -> Presence:
-    """Like `parse_presence`, for a peer with another rules version.
-
-    Of a message in another format, this reads only who asks for a seat, and with which secret.
-    Those fields keep their positions in every version (`docs/reference/versions.md`).
-    """
-    with suppress(DecodeError):
-        return parse_presence(frame, sender)
-    match decode(frame[1:]):
-        case [[[*member], *_], _, _, _, _, _, _, _, _, [_, *_], bytes(secret), *_]:
-            computer = Computer(convert_as(member[:4], MemberKeys))  # Three keys and a nickname.
-            request = Presence(computer, requests=(SignedRequest(b""),), secret=secret)
-            return parse_presence(presence_frame(request), sender)
-        case _:
-            raise DecodeError("the presence has another format, and no join request")
 
 
 @lru_cache(maxsize=16 * MEMBERS_MAX)

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import verify
 from node.errors import OperatorError
 from node.game.registry import validate_params
+from node.game.versions import NEWEST_RULES
 from node.group.admission.refusals import refusal_text
 from node.group.next_table.commands import TakeSeat
 from node.group.next_table.downloads import Downloads
@@ -19,6 +20,7 @@ from node.proofs.certified_state import FalseStateError
 from node.proofs.checkpoint import Checkpoint, verify_checkpoint
 from node.proofs.replay import RefutedError
 from node.replica.genesis import Join, lobby_id_of
+from node.results.stored_games import list_games
 from node.storage.table_file import Table, params_of, sign_join
 from node.texts import Text
 from transport.link import NO_CHAIN
@@ -68,7 +70,8 @@ class SeatRequest:
         None while that is being downloaded, so call this again after the next step.
 
         Raises:
-            OperatorError: The table, its rules, its start or its list of members is invalid.
+            OperatorError: The table, its rules, its start or its list of members is invalid, or
+                it has older rules and this node has not stored its game.
         """
         (signed,), (answer,) = admission.table, admission.answer
         table = Table(signed.descriptor, signed.accepts, signed.addresses)
@@ -76,6 +79,8 @@ class SeatRequest:
             raise OperatorError(f"the other computer sent an invalid table: {problem}")
         if table.descriptor.group != self._group.id:
             raise OperatorError("the other computer sent a table of another group")
+        if table.descriptor.version != NEWEST_RULES and not self._has_stored_game_of(table):
+            raise OperatorError(Text("join_older_game"))
         await self._rules_check.require_sound(table.descriptor.params)
         if problem := validate_params(params_of(table), len(table.descriptor.members)):
             raise OperatorError(f"cannot play with these rules: {problem}")
@@ -86,6 +91,18 @@ class SeatRequest:
             table, checkpoint = _with_start(table, data)
         validate_member_list(table, answer.members, self._group.identity)
         return TakeSeat(admission.sender.identity, table, answer.members), checkpoint
+
+    def _has_stored_game_of(self, table: Table) -> bool:
+        """Return True if this node has a table of the same game, with the same rules version.
+
+        A result does not count, because any peer can send one.
+        """
+        descriptor = table.descriptor
+        game = descriptor.group, descriptor.continues or table.chain_id
+        return any(
+            each.game == game and each.table and each.table.descriptor.version == descriptor.version
+            for each in list_games(self._group.player.data_dir, self._group.results)
+        )
 
     def _download_start(self, table: Table, admission: Presence) -> bytes | None:
         """Return the checkpoint from which `table` starts, or None until it has arrived."""

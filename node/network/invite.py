@@ -10,7 +10,7 @@ import msgspec
 from consensus.crypto.signing import is_acceptable_key
 from consensus.encoding import Bytes32, DecodeError, Record, decode_as, digest, encode
 from node.errors import OperatorError
-from node.game.versions import NEWEST_RULES
+from node.game.versions import KNOWN_RULES, NEWEST_RULES
 from node.replica.genesis import ADDRESSES_MAX, SECRET_BYTES, AddressText, Bytes16
 from node.storage.internet import InternetSettings, Servers, validate_servers
 from node.storage.table_file import validate_addresses
@@ -78,7 +78,7 @@ class Invite(Record, frozen=True):
 
 
 class OtherRulesError(OperatorError):
-    """The invite is well-formed, but comes from a program with a different `NEWEST_RULES`."""
+    """The invite is well-formed, but its rules version is not one of `KNOWN_RULES`."""
 
     def __init__(self, message: Wording, invite: Invite, *, is_older: bool) -> None:
         """Keep `invite`, so that the player can tell its sender that the rules versions differ."""
@@ -137,7 +137,7 @@ def rules_version_of(text: str) -> int | None:
 
 def _decode_invite(version: int, text: str) -> Invite:
     """Decode and validate the invite at the start of `text`, ignoring anything after it."""
-    if version == NEWEST_RULES:
+    if version in KNOWN_RULES:  # Its sender may have been updated since. The handshake will tell.
         return _decode_fields(text)
     versions: dict[str, TextValue] = {"theirs": str(version), "ours": str(NEWEST_RULES)}
     is_older = version < NEWEST_RULES

@@ -2,11 +2,15 @@
 
 import logging
 import operator
+import os
 from collections.abc import Mapping
-from contextlib import suppress
+from contextlib import aclosing, suppress
 from functools import partial
 
+import trio
+
 from node.errors import OperatorError
+from node.game.versions import NEWEST_RULES
 from node.network.address_book import dialable
 from node.network.broker_links import relay_outage
 from node.network.interfaces import is_neighbor
@@ -14,12 +18,19 @@ from node.network.invite import Invite
 from node.network.mesh import LocalLinkFactory
 from node.storage.keystore import Keys, credentials_of
 from node.texts import Text, Wording
-from transport.base import Counters, LinkFault, LinkRefused, PortClosed, parse_address
+from transport.base import Counters, LinkClosed, LinkFault, LinkRefused, PortClosed, parse_address
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import dial, dial_first
 from transport.link import NO_CHAIN, Link, open_link
 
 log = logging.getLogger(__name__)
+
+REPORT_SECONDS = 3
+"""How long a joining node waits for an inviter with other rules to complete the handshake."""
+
+
+class OtherHostVersionError(OperatorError):
+    """The handshake has shown that the inviter's program has other newest rules."""
 
 
 async def dial_inviter(
@@ -29,10 +40,42 @@ async def dial_inviter(
     rendezvous: Rendezvous | None,
     counters: Counters | None = None,
 ) -> Link:
-    """Open a link to the node that issued an invite. Raises `OperatorError` if all paths fail.
+    """Open a link to the node that issued an invite.
 
     The invite's addresses and the brokers are tried concurrently, and Bluetooth afterwards.
+
+    Raises:
+        OtherHostVersionError: The inviter has other rules. The message says who must update.
+        OperatorError: All paths have failed.
     """
+    link = await _open_link(keys, invite, bluetooth, rendezvous, counters)
+    if not link.has_other_rules:
+        return link
+    async with aclosing(link):
+        with trio.move_on_after(REPORT_SECONDS), suppress(LinkClosed):
+            await link.receive()  # The inviter closes the link once it has this node's version.
+    is_older = link.peer_version[0] < NEWEST_RULES
+    raise OtherHostVersionError(Text("host_older") if is_older else Text("host_newer"))
+
+
+async def report_version(invite: Invite) -> None:
+    """Try to show this program's version to the sender of an invite, by a handshake.
+
+    It uses temporary keys, which need no passphrase. It dials directly, so a relay-only player must
+    not call this.
+    """
+    with trio.move_on_after(REPORT_SECONDS), suppress(OperatorError):
+        link = await dial_inviter(Keys(os.urandom(32)), invite, None, None)
+        await link.aclose()
+
+
+async def _open_link(
+    keys: Keys,
+    invite: Invite,
+    bluetooth: LocalLinkFactory | None,
+    rendezvous: Rendezvous | None,
+    counters: Counters | None,
+) -> Link:
     failures: dict[str, LinkRefused] = {}
     credentials, counters = credentials_of(keys), counters or Counters()
     is_host = partial(operator.eq, invite.host)

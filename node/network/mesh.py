@@ -650,8 +650,8 @@ class Mesh:
 
     async def _run_link(self, peer: PeerState, link: Link, *, dialed: bool) -> None:
         """Run a link until it closes, unless the peer is banned or already has a better link."""
-        if link.peer_chain_id != self._chain_id:
-            await self._group_links.serve(link)
+        if link.peer_chain_id != self._chain_id or link.has_other_rules:
+            await self._serve_outside_table(peer, link)
             return
         dialed_by_smaller = dialed == (self._credentials.identity < peer.identity)
         channel = Channel(link, peer.counters, dialed_by_smaller=dialed_by_smaller)
@@ -708,6 +708,18 @@ class Mesh:
                 peer.set_channel(None)
                 self._record_link_change(peer, up=False)
             self.nat.forwarding.on_link_closed(link, is_disconnected=is_disconnected)
+
+    async def _serve_outside_table(self, peer: PeerState, link: Link) -> None:
+        """Pass on the link of a member that is at another table, or has other newest rules.
+
+        In the second case, no frame is exchanged.
+        """
+        if link.has_other_rules and peer.version != link.peer_version:
+            log.info("link refused peer=%s reason=%s", peer.name, "it has another rules version")
+            peer.version = link.peer_version
+            if peer.channel is None:
+                self._record_link_change(peer, up=False)  # The screens say who must update.
+        await self._group_links.serve(link)
 
     async def _watch_speed(self, peer: PeerState, channel: Channel) -> None:
         """Report when a link becomes slow or stops being slow, and look for a better path."""

@@ -125,7 +125,7 @@ def read_table_params(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, 
         params = decode_params(descriptor.params)
     except DecodeError as error:
         raise MissingError(f"the table parameters cannot be read: {error}") from None
-    rules = load_games(params.rules)
+    rules = load_games(params)
     if isinstance(rules, str):
         raise MissingError(f"the rules of the table cannot be read: {rules}")
     if problem := validate_params(params, len(descriptor.members)):

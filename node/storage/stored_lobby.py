@@ -47,7 +47,7 @@ class StoredLobby(Record, frozen=True):
     rules_version: int = NEWEST_RULES
 
     def can_reopen(self, data_dir: DataDir) -> bool:
-        """Return False after an update of the rules, or if another table has become current.
+        """Return False if its rules version is unknown, or if another table has become current.
 
         That is the lobby's own table if the node crashed just after it had started the game.
         Raises `DiskError`.

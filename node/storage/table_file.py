@@ -271,7 +271,7 @@ def params_of(table: Table) -> GameParams:
 
 def rules_of(table: Table) -> GameRules:
     """Return the game rules of a table. Raises `OperatorError` if its house rules are invalid."""
-    rules = rules_of_table(params_of(table).rules)
+    rules = rules_of_table(params_of(table))
     if isinstance(rules, str):
         raise OperatorError(f"invalid house rules for table {table.descriptor.name!r}: {rules}")
     return rules

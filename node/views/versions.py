@@ -8,7 +8,6 @@ from node.texts import Text, TextValue, Wording
 
 Version: TypeAlias = tuple[int, ...]
 """The rules version and the release's major, minor and patch number, or () if it is unknown."""
-OTHER_RULES_REFUSAL = "your version of BitCraps has other rules; all players need the same version"
 NAMES_MAX = 3
 """More players than this are counted instead of named, so that the notice fits on a phone."""
 
@@ -18,7 +17,8 @@ def versions_text(computers: Sequence[tuple[str | Text, Version]]) -> Wording:
 
     A computer can claim any version, to lure the others into installing a false update. The
     sentence therefore names and recommends a version only if more than half of the computers have
-    it. It names players instead of saying "you", because guests see it too.
+    it. Computers with different rules cannot play together, so it always says who has the older
+    ones. It names players instead of saying "you", because guests see it too.
 
     Args:
         computers: The nickname and version of each computer, starting with this one. Those whose
@@ -27,19 +27,20 @@ def versions_text(computers: Sequence[tuple[str | Text, Version]]) -> Wording:
     known = [(name, version) for name, version in computers if version]
     if len(counts := Counter(version for _, version in known)) < 2:
         return ""
-    has_same_rules = len({version[0] for version in counts}) == 1
+    newest_rules = max(counts)[0]
+    behind = [name for name, version in known if version[0] < newest_rules]
     ((common, count),) = counts.most_common(1)
     outdated = [name for name, version in known if version < common]
-    if outdated and 2 * count > len(computers):
+    if outdated and 2 * count > len(computers) and common[0] == newest_rules:
         release = ".".join(map(str, common[1:]))
         values = {"release": release, **_listed(outdated)}
-        if has_same_rules:
-            return Text("release_outdated", values)
-        return Text("rules_outdated", values)
+        return Text("rules_outdated", values) if behind else Text("release_outdated", values)
+    if behind:
+        ahead = next(name for name, version in known if version[0] == newest_rules)
+        return Text("rules_differ", {"name": ahead, **_listed(behind)})
     own_name, own_version = computers[0]
     others = [name for name, version in known if version != own_version]
-    values = {"name": own_name, **_listed(others)}
-    return Text("release_differs", values) if has_same_rules else Text("rules_differ", values)
+    return Text("release_differs", {"name": own_name, **_listed(others)})
 
 
 def _listed(names: Sequence[str | Text]) -> dict[str, TextValue]:

@@ -20,6 +20,7 @@ from node.group.next_table.facts import HostFacts, JoinerFacts, TableFacts
 from node.group.next_table.lobby import Screen
 from node.group.next_table.situation import Situation
 from node.group.next_table.states import Moved
+from node.group.next_table.terms import new_game_terms
 from node.group.next_table.view import next_game_view
 from node.group.presence import Terms
 from node.replica.genesis import MEMBERS_MAX
@@ -93,7 +94,7 @@ class Autopilot:
         self, now: Situation, facts: AutopilotFacts, table: TableFacts
     ) -> Command | None:
         """Start another game once the phones want one, or once a server's countdown ends."""
-        terms = facts.server_terms or replace(table.terms, keeps_stacks=0, continues=b"")
+        terms = facts.server_terms or new_game_terms(table.terms, keeps_stacks=False)
         if (server := self.server) is None:
             return self._start_for_phones(now, facts, _podium(now, facts), terms)
         server.observe(now, facts)

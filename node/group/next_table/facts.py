@@ -15,6 +15,7 @@ from consensus.crypto.signing import key_id
 from node.group.next_table.branches import Branch
 from node.group.next_table.move import OwnGame
 from node.group.next_table.signatures import Signatures
+from node.group.next_table.terms import new_game_terms
 from node.group.presence import Computer, Presence, Terms
 from node.group.roster import Entry, Roster
 from node.replica.membership import Member, Membership
@@ -298,8 +299,8 @@ class TableFacts(msgspec.Struct, frozen=True, kw_only=True):
 
     @property
     def following_terms(self) -> Terms:
-        """The terms of a new game with these rules. It keeps the stacks, except after a match."""
-        return replace(self.terms, keeps_stacks=int(not self.is_match_finished), continues=b"")
+        """The terms of a new game with these house rules. Stacks are kept, except after a match."""
+        return new_game_terms(self.terms, keeps_stacks=not self.is_match_finished)
 
 
 class Facts(msgspec.Struct, frozen=True, kw_only=True, dict=True):

@@ -20,6 +20,7 @@ from msgspec.structs import replace
 from consensus.crypto.signing import key_id
 from consensus.encoding import digest, encode
 from node.game.params import PEOPLE_MAX, GameParams, decode_params, encode_params
+from node.game.versions import NEWEST_RULES
 from node.group.next_table.facts import Facts, HostFacts, JoinerFacts
 from node.group.next_table.terms import has_rules, params_for
 from node.group.presence import LEFT_OUT_MAX, Computer, Consent, Presence, Terms
@@ -497,6 +498,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         params = decode_params(draft.params)
         is_agreed = (
             draft.group == self.facts.group
+            and draft.version == (params.rules_version if draft.continues else NEWEST_RULES)
             and Terms(draft.name, terms.params, draft.keeps_stacks, draft.continues) == terms
             and {*self.facts.roster.removed_ids} <= {*params.barred}
         )

@@ -6,8 +6,9 @@ from functools import lru_cache
 from msgspec.structs import replace
 
 from consensus.encoding import DecodeError
-from node.game.params import CHIPS_MAX, GameParams, decode_params, encode_params
+from node.game.params import CHIPS_MAX, GameParams, decode_params, encode_params, with_newest_rules
 from node.game.registry import rules_of_table, validate_params
+from node.game.versions import NEWEST_RULES
 from node.group.presence import Presence, Terms
 from node.replica.genesis import MEMBERS_MAX, Descriptor, color_order
 from node.replica.names import validate_name
@@ -25,6 +26,11 @@ def continuing_terms(descriptor: Descriptor, chain_id: bytes, *, is_hall: bool =
     return Terms(descriptor.name, encode_params(params), descriptor.keeps_stacks, game)
 
 
+def new_game_terms(terms: Terms, *, keeps_stacks: bool) -> Terms:
+    """Return the terms of a new game with the house rules of `terms`, under the newest rules."""
+    return Terms(terms.name, with_newest_rules(terms.params), int(keeps_stacks))
+
+
 @lru_cache(maxsize=2 * MEMBERS_MAX)
 def validate_terms(terms: Terms) -> str | None:
     """Return why a new game cannot have these terms, or None. House edges are not checked."""
@@ -34,6 +40,8 @@ def validate_terms(terms: Terms) -> str | None:
         return f"they cannot be decoded: {error}"
     if terms.continues or params.barred:
         return "they continue another game"
+    if params.rules_version != NEWEST_RULES:
+        return f"a new game needs rules version {NEWEST_RULES}, not {params.rules_version}"
     if params.buy_in < 1:
         return "the buy-in must be at least 1, or nobody could bet"
     rules = rules_of_table(params)

@@ -1,6 +1,5 @@
 """The role of a node that follows an invite to a lobby or a running table (PROTOCOL 15.5)."""
 
-import os
 from collections.abc import Awaitable, Callable, Sequence
 from contextlib import aclosing, suppress
 from functools import partial
@@ -9,7 +8,6 @@ import trio
 from msgspec.structs import replace
 
 from node.errors import OperatorError
-from node.game.versions import NEWEST_RULES
 from node.group.admission.policy import verified_applicant
 from node.group.admission.refusals import LOBBY_FULL_CODE
 from node.group.copy_warnings import COPY_FOUND
@@ -26,9 +24,7 @@ from node.group.presence import (
     Computer,
     LobbyDescription,
     Presence,
-    SignedRequest,
     Terms,
-    presence_frame,
 )
 from node.group.roles.first_table import (
     Show,
@@ -47,7 +43,7 @@ from node.network.address_book import load_address_book
 from node.network.broker_links import open_rendezvous, watch_outage
 from node.network.interfaces import announced_addresses, reserve_port
 from node.network.invite import Invite
-from node.network.invite_dialing import dial_inviter
+from node.network.invite_dialing import OtherHostVersionError, dial_inviter
 from node.replica.genesis import Descriptor, chain_id_of, lobby_id_of
 from node.results.stored_games import latest_game, list_games
 from node.storage import keystore
@@ -59,12 +55,12 @@ from node.storage.internet import (
     public_hosts,
     write_internet,
 )
-from node.storage.keystore import Keys, credentials_of
-from node.storage.table_file import Table, member_of
+from node.storage.keystore import credentials_of
+from node.storage.table_file import Table
 from node.texts import Text, Wording, as_clause
 from node.views.lobby import LobbyPlayer, LobbyView
 from node.views.versions import versions_text
-from transport.base import Address, LinkClosed, LinkFault, LinkRefused
+from transport.base import Address, LinkFault, LinkRefused
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import dial_first
 from transport.link import NO_CHAIN, Link
@@ -82,11 +78,6 @@ MOVING_SECONDS = 60.0
 """How long a joining node redials an inviter that closed the link while it had a table.
 
 The inviter may be restarting, or moving to its next table.
-"""
-REPORT_SECONDS = 3
-"""How long a joining node tries to tell the inviter that their protocol versions differ.
-
-Afterwards the joining node shows the error to its own player.
 """
 
 _UNKNOWN_HOST = Text("warning_unknown_host")
@@ -308,10 +299,17 @@ class Joiner:
     async def _redial(
         self, dial: Callable[[], Awaitable[Link]], pause_seconds: float, deadline: float
     ) -> Link:
-        """Repeat `dial`. Raises `LinkRefused` after `deadline`, or once the node has its table."""
+        """Repeat `dial`. Raises `LinkRefused` after `deadline`, or once the node has its table.
+
+        Raises `OtherHostVersionError` if the inviter is back with other rules.
+        """
         while self.driver.next_table is None:
-            with suppress(OperatorError):
+            try:
                 return await dial()
+            except OperatorError as error:
+                is_attended = self._group.player.unattended is None
+                if is_attended and isinstance(error, OtherHostVersionError):
+                    raise
             if trio.current_time() >= deadline:
                 break
             await trio.sleep(pause_seconds)
@@ -465,23 +463,6 @@ async def join_table(group: OpenGroup, invite: Invite, show: Show) -> Table:
         if table.slot_of(group.identity) is not None and player.unattended is None:
             describe_table(table.descriptor, group.notices)
     return table
-
-
-async def report_version(nickname: str, invite: Invite) -> None:
-    """Try to tell the sender of an invite that this node has another protocol version.
-
-    This sends a join request. That is certain to be refused, so it uses temporary keys, which need
-    no passphrase. It is sent directly, so a relay-only player must not call this.
-    """
-    keys = Keys(os.urandom(32))
-    own = Computer(member_of(keys, nickname))
-    presence = Presence(own, requests=(SignedRequest(b""),), secret=invite.secret)
-    with trio.move_on_after(REPORT_SECONDS), suppress(OperatorError, LinkClosed):
-        async with aclosing(await dial_inviter(keys, invite, None, None)) as link:
-            if link.peer_version[0] != NEWEST_RULES:
-                await link.send([presence_frame(presence)])
-                while True:  # The inviter closes the link once it has answered.
-                    await link.receive()
 
 
 def _joiner_internet(invite: Invite, group: OpenGroup) -> InternetSettings | None:

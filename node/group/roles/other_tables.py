@@ -11,6 +11,7 @@ from weakref import WeakKeyDictionary
 import trio
 
 from node.errors import OperatorError
+from node.game.versions import NEWEST_RULES
 from node.group.driver import Driver
 from node.group.next_table.branches import Branch
 from node.group.next_table.facts import MissedResult, OtherTable
@@ -89,7 +90,7 @@ class OtherTables:
         if branch.game == game:
             may_enter = history.may_enter(branch)
         else:  # A game that this node has played can be checked only from its own table of it.
-            may_enter = not history.has_played(branch)
+            may_enter = branch.descriptor.version == NEWEST_RULES and not history.has_played(branch)
             if may_enter and branch.is_live and (found := history.missed_result(game, inviter)):
                 missed = MissedResult(found[0].id, found[1])
         is_needed = self._group.identity in needed_founders(branch.descriptor)

@@ -453,7 +453,7 @@ class TableMember:
         """
         if (now := self._require_stopped(shown)) is None:
             return
-        same = now.facts.table.terms
+        same = now.facts.table.following_terms
         params = change_params(decode_params(same.params), rules)
         terms = Terms(same.name, encode_params(params), int(keeps_stacks))
         if problem := validate_terms(terms):

@@ -153,8 +153,8 @@ async def test_only_a_nearby_computer_without_an_old_link_may_ask_uninvited_and_
 async def test_notice_of_another_version_outlasts_the_next_applicant(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         ann, invite = await open_lobby_or_table(group)
-        newer = await visit(group.nursery, invite, "Ben", version=(NEWEST_RULES + 1, 0, 0, 0))
-        assert await newer.ask(invite)
+        newer = await visit(group.nursery, invite, "Ben", version=(NEWEST_RULES, 9, 0, 0))
+        assert not await newer.ask(invite)
         assert not await (await visit(group.nursery, invite, "Bob")).ask(invite)
         assert "Ben" in str((await ann.node.driver()).requests.version_text)
 

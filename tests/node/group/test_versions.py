@@ -4,28 +4,21 @@ from pathlib import Path
 
 import pytest
 import trio
-from msgspec.structs import astuple, replace
+from msgspec.structs import replace
 
-from consensus.encoding import DecodeError, encode
 from node.cli.main import run_command
 from node.game.params import GameParams, encode_params
 from node.game.versions import NEWEST_RULES
-from node.group.presence import (
-    Computer,
-    Presence,
-    SignedRequest,
-    parse_presence,
-    parse_presence_of_other_rules,
-    presence_frame,
-)
+from node.group.roster import Entry
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
+from node.network.invite_dialing import OtherHostVersionError, dial_inviter
 from node.storage.config import Config, DataDir
 from node.storage.keystore import VERSION, Keys, credentials_of
 from node.storage.table_file import member_of
 from node.terminal.status_text import waiting_changes
 from node.terminal.table_text import member_notices
-from node.texts import as_clause
-from node.views.versions import OTHER_RULES_REFUSAL, Version, versions_text
+from node.texts import Text, as_clause
+from node.views.versions import Version, versions_text
 from node.views.wording import as_sentence
 from tests.english import english
 from tests.harness import runtimes
@@ -41,13 +34,6 @@ from transport.endpoint import LinkListener
 from transport.link import Link
 
 NEWER_RULES = (NEWEST_RULES + 1, 9, 0, 0)
-REQUEST_OF_0_5_0 = bytes.fromhex(
-    "8d981883845820f9a7ff645447ba551d0196035a27269d89f989175a28b57aa6fb37ee199643ea5820c045685bd58e"
-    "e88cae049d0702e667766a4a4564c8723ce58f4a79327335fd17582006da66d91d6d0e0591e637cc9172113a2745d5"
-    "ffdf8a6d4921df7bbb5f8113346362656e800158200000000000000000000000000000000000000000000000000000"
-    "0000000000008080800080808081824000507373737373737373737373737373737380800000000040808000400080"
-)
-"""The frame with which release 0.5.0 reports its version for "ben", with the secret `b"s" * 16`."""
 OLD, NEW, CLAIMED = (12, 0, 3, 0), (12, 0, 3, 1), (12, 65_535, 0, 0)
 
 
@@ -73,6 +59,21 @@ def test_version_is_named_only_if_most_computers_have_it(
     assert as_clause(text) == (
         ending and f"different versions of BitCraps can slow or stop the game: {ending}"
     )
+
+
+@pytest.mark.parametrize(
+    ("rules", "ending"),
+    [
+        ([1, 2], "A must update to play with B"),
+        ([2, 1], "B must update to play with A"),
+        ([1, 1, 2], "A and B must update to play with C"),
+        ([1, 2, 2], "A should update to 0.2.0, like most computers"),
+        ([1, 2, 2, 2, 3], "4 players must update to play with E"),
+    ],
+)
+def test_notice_of_different_rules_says_who_must_update(rules: list[int], ending: str) -> None:
+    text = versions_text([(name, (n, 0, n, 0)) for name, n in zip("ABCDE", rules, strict=False)])
+    assert as_clause(text) == f"different versions of BitCraps cannot play together: {ending}"
 
 
 def test_applicant_cannot_hide_the_notice_by_using_the_hosts_name() -> None:
@@ -117,65 +118,74 @@ async def test_computers_without_a_link_count_against_a_claimed_version(tmp_path
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("step", [-1, 1])
+async def test_members_with_other_rules_get_no_link_and_see_who_must_update(
+    tmp_path: Path, step: int
+) -> None:
+    seating = make_table(2, params=encode_params(GameParams()))
+    members = [MemberNode(tmp_path, *seating, index) for index in range(2)]
+    members[1].credentials = replace(members[1].credentials, version=(NEWEST_RULES + step, 0, 1, 0))
+    older, newer = (0, 1)[::step]
+    async with started(members, start=range(2)):
+        for member in members:
+            view = await wait_for_view(member, lambda view: view.version_text != "")
+            assert as_clause(view.version_text) == (
+                "different versions of BitCraps cannot play together: "
+                f"player {older} must update to play with player {newer}"
+            )
+        await trio.sleep(30)
+        for member in members:
+            assert member.runtime.replica.final.height == 0
+            assert [peer.counters.links for peer in member.runtime.mesh.other_peers] == [0]
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize("has_started", [False, True])
-async def test_other_rules_are_reported_only_for_holders_of_the_invite(
+async def test_computer_with_other_rules_gets_no_frame_and_is_named_only_if_known(
     tmp_path: Path, has_started: bool
 ) -> None:
+    async def notice_after(name: str, keys: Keys) -> str:
+        peer = await visit(group.nursery, invite, name, keys, version=NEWER_RULES)
+        await peer.closed.wait()
+        assert peer.frames == []
+        await trio.sleep(2)
+        return await notice()
+
+    async def notice() -> str:
+        shown = (await ann.view()).version_text if has_started else (await ann.lobby()).warning
+        return english(shown)
+
     async with party(tmp_path) as group:
         ann = await group.player("Ann")
         invite = parse_invite(await ann.host())
         if has_started:
             await start(ann)
-        for name, secret in (("stranger", b"x" * 16), ("nearby", b""), ("ben", invite.secret)):
-            assert not (await ann.node.driver()).requests.version_text
-            peer = await visit(group.nursery, invite, name, version=NEWER_RULES)
-            assert await peer.ask(replace(invite, secret=secret)) == OTHER_RULES_REFUSAL
-        shown = (await ann.view()).version_text if has_started else (await ann.lobby()).warning
-        assert as_clause(shown) == (
-            "different versions of BitCraps cannot play together: "
-            "ben does not have the same version as Ann"
+        unknown = "" if has_started else english(Text("versions_unknown"))
+        assert await notice_after("Cy", KEYS[1]) == unknown
+        own = ann.node.group
+        own.set_roster(own.roster.approve([Entry.of(member_of(KEYS[2], "Ben"))]))
+        assert (await notice_after("Mallory", KEYS[2])).endswith(
+            "Ann must update to play with Ben."
         )
+        await visit(group.nursery, invite, "Ben", KEYS[2])
+        await trio.sleep(2)
+        assert await notice() == ""
 
 
 @pytest.mark.slow
-async def test_host_sees_a_warning_about_an_invited_player_whose_request_has_another_format(
-    tmp_path: Path,
-) -> None:
-    async with party(tmp_path) as group:
-        ann = await group.player("Ann")
-        invite = parse_invite(await ann.host())
-        for secret, shows_warning in (b"s" * 16, False), (invite.secret, True):
-            peer = await visit(group.nursery, invite, "ben", version=(18, 0, 5, 0))
-            await peer.link.send([REQUEST_OF_0_5_0.replace(b"s" * 16, secret)])
-            (answer,) = (await peer.hear(lambda presence: presence.answer)).answer
-            assert answer.refusal == OTHER_RULES_REFUSAL
-            warning = english((await ann.lobby()).warning)
-            assert ("ben does not have the same version as Ann" in warning) == shows_warning
+@pytest.mark.parametrize(("step", "advice"), [(-1, "ask them to update"), (1, "update yours")])
+async def test_handshake_tells_a_joining_player_who_must_update(step: int, advice: str) -> None:
+    async def close(_link: Link) -> None:
+        pass
 
-
-@pytest.mark.parametrize(
-    ("old", "new"),
-    [
-        pytest.param(b"ben", b"b\x1bn", id="invalid name"),
-        pytest.param(b"\xf9\xa7", b"\xf9\xa8", id="another sender"),
-        pytest.param(b"\x81\x82\x40\x00", b"\x80", id="no request"),
-        pytest.param(b"\x50" + b"s" * 16, b"\x00", id="a number as secret"),
-        pytest.param(b"\x50" + b"s" * 16, b"\x51" + b"s" * 17, id="long secret"),
-    ],
-)
-def test_request_in_another_format_is_still_checked(old: bytes, new: bytes) -> None:
-    ben = Keys(b"ben".ljust(32)).identity.public_key
-    assert parse_presence_of_other_rules(REQUEST_OF_0_5_0, ben).secret == b"s" * 16
-    with pytest.raises(DecodeError):
-        parse_presence_of_other_rules(REQUEST_OF_0_5_0.replace(old, new), ben)
-
-
-def test_request_of_this_version_can_be_read_after_a_change_of_format() -> None:
-    own = Computer(member_of(KEYS[0], "Ann"))
-    request = Presence(own, requests=(SignedRequest(b""),), secret=b"s" * 16)
-    frame = presence_frame(request)[:1] + encode((*astuple(request), "a further field"))
-    read = parse_presence_of_other_rules(frame, own.identity)
-    assert (read.sender.member.nickname, read.secret) == ("Ann", request.secret)
+    host = replace(credentials_of(KEYS[0]), version=(NEWEST_RULES + step, 0, 1, 0))
+    listener = LinkListener(host, bytes(16), lambda _: True, Counters(), close)
+    async with trio.open_nursery() as nursery:
+        [address] = await nursery.start(listener.serve, free_address())
+        invite = Invite(bytes(16), host.identity, b"", (str(address),))
+        with pytest.raises(OtherHostVersionError, match=advice):
+            await dial_inviter(KEYS[1], invite, None, None)
+        nursery.cancel_scope.cancel()
 
 
 @pytest.mark.slow
@@ -183,14 +193,13 @@ def test_request_of_this_version_can_be_read_after_a_change_of_format() -> None:
 async def test_join_with_an_invite_for_other_rules_tells_both_the_player_and_the_host(
     tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    group, secret, requests = bytes(16), b"s" * 16, []
+    group, secret, versions = bytes(16), b"s" * 16, []
 
-    async def record_request(link: Link) -> None:
-        request = parse_presence((await link.receive())[0], link.peer)
-        requests.append((request.sender.member.nickname, request.secret, link.peer_version))
+    async def record_version(link: Link) -> None:
+        versions.append(link.peer_version)
 
     host = replace(credentials_of(KEYS[0]), version=NEWER_RULES)
-    listener = LinkListener(host, group, lambda _: True, Counters(), record_request)
+    listener = LinkListener(host, group, lambda _: True, Counters(), record_version)
     async with trio.open_nursery() as nursery:
         [address] = await nursery.start(listener.serve, free_address())
         text = format_invite(Invite(group, host.identity, secret, (str(address),)))
@@ -199,4 +208,4 @@ async def test_join_with_an_invite_for_other_rules_tells_both_the_player_and_the
         assert await trio.to_thread.run_sync(run_command, argv) == 2
         nursery.cancel_scope.cancel()
     assert "you need to update BitCraps" in capsys.readouterr().err
-    assert requests == [("ben", secret, VERSION)]
+    assert versions == [VERSION]
