@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 import trio
 from msgspec.structs import asdict, replace
-from playwright.sync_api import Page, expect
+from playwright.sync_api import Browser, Page, expect
 
 from consensus.encoding import encode
 from consensus.protocol.messages import VoteKind
@@ -30,7 +30,8 @@ from tests.node.web.conftest import (
     start_guest_server,
     start_node,
 )
-from tests.node.web.phones import ask_for_seat, wait_for_seat
+from tests.node.web.interception import Interceptor, Sent
+from tests.node.web.phones import ask_for_seat, open_phone, wait_for_seat
 from tests.node.web.playing import save_proof
 
 pytestmark = pytest.mark.extended
@@ -115,6 +116,26 @@ def test_rolls_around_a_download_are_shown_or_said_to_be_skipped(
             expect(sheet).to_contain_text(VERIFIED)
             expect(page.locator(".payouts")).to_contain_text(re.compile(r"You: .*Field [+−]\d"))
             assert save_proof(page, tmp_path)["rolls"][0]["number"] == number
+
+
+def test_owner_waits_for_a_slow_disk_and_is_not_told_that_their_computer_sent_nothing(
+    browser: Browser, tmp_path: Path
+) -> None:
+    game = MovingGame()
+    game.play(2, ANNA, BEN)
+    with node_of(game, tmp_path / "ben", BEN) as address, open_phone(browser) as page:
+        wire = Interceptor(page)
+        wire.on_sent["payout_proof"] = Sent.refuse
+        page.goto(address)
+        expect(page.locator("#history .unchecked")).to_have_count(2)
+        page.locator("#history button").click()
+        expect(page.locator(".roll-result")).to_contain_text("this page could not check")
+        wire.on_sent.clear()
+        page.get_by_role("button", name="Earlier").click()
+        expect(page.locator("#history li").first).to_have_class(re.compile("verified"))
+        busy = {"error": "still reading", "code": "unavailable"}
+        page.route("**/proof?*", lambda route: route.fulfill(json=busy, status=503), times=1)
+        assert save_proof(page, tmp_path)["rolls"][0]["number"] == 1
 
 
 @pytest.mark.parametrize(

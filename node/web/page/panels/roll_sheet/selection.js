@@ -5,9 +5,10 @@ import { askForRoll, gapOf } from "../../game/proofs.js";
 import { aboutPlayer, formatNames, memberName } from "../../lib/format.js";
 import { isOwner } from "../../lib/viewer.js";
 import { download } from "../../net/api.js";
+import { retryDelay } from "../../net/retry.js";
 import { t } from "../../texts/catalog.js";
 import { refreshSheet } from "../../ui/dialog.js";
-import { h } from "../../ui/dom.js";
+import { $, h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
 
 /**
@@ -27,11 +28,13 @@ const SAVE_FAILURES = new Map([
   ["internal", "unreadable"],
 ]);
 
+const LOADS_MAX = 2; // Fast taps on Earlier skip the rolls in between.
+
 const state = {
   number: 0,
   /** @type {?SheetRoll} */
   shown: null,
-  isLoading: false,
+  loads: 0,
 };
 
 /** Select a roll. If it has failed to load before, it is requested again. @param {number} number */
@@ -52,12 +55,28 @@ export function selectedRoll(game) {
   const roll = game.recentRolls.find((recent) => recent.number === number);
   const key = `${game.chain} ${id.serial} ${number} ${rollKey(roll)}`;
   if (state.shown?.key !== key) state.shown = { key, id, roll, saveStatus: "" };
-  if (!state.shown.isRequested && !state.isLoading) load(game, state.shown);
+  if (!state.shown.isRequested && state.loads < LOADS_MAX) load(game, state.shown);
   return state.shown;
 }
 
 /**
- * Request and verify a roll. Only one is loaded at a time, so fast taps on Earlier skip the others.
+ * Repeat a request while the node is still reading the stored game, and the sheet shows the roll.
+ *
+ * @template Reply
+ * @param {SheetRoll} shown
+ * @param {() => Promise<Reply>} ask
+ */
+async function untilRead(shown, ask) {
+  for (;;) {
+    const reply = await ask();
+    const isReading = /** @type {?{code?: string}} */ (reply)?.code === "unavailable";
+    if (!isReading || state.shown !== shown || !$("sheet").open) return reply;
+    await retryDelay();
+  }
+}
+
+/**
+ * Request and verify a roll.
  *
  * @param {Game} game
  * @param {SheetRoll} shown
@@ -65,16 +84,16 @@ export function selectedRoll(game) {
 async function load(game, shown) {
   shown.isRequested = true;
   if (shown.roll && (game.rollValidity.get(rollKey(shown.roll)) ?? null) !== null) return;
-  state.isLoading = true;
+  state.loads++;
   if (!shown.roll) {
-    const reply = await askForRoll(game, shown.id, true);
+    const reply = await untilRead(shown, () => askForRoll(game, shown.id, true));
     const { roll } = reply;
     if (roll && Array.isArray(roll.dice) && Array.isArray(roll.payouts))
       shown.roll = { ...roll, ...shown.id, outcome: "number" };
     else shown.reason = gapOf(reply);
   }
   if (shown.roll) await markRoll(shown.roll);
-  state.isLoading = false;
+  state.loads--;
   refreshSheet();
 }
 
@@ -109,7 +128,8 @@ export function saveSection(game, shown) {
     if (shown.saveStatus === "saving") return;
     shown.saveStatus = "saving";
     refreshSheet();
-    const failure = await download(`rolls/${id.number}/proof?session=${id.serial}`, file);
+    const path = `rolls/${id.number}/proof?session=${id.serial}`;
+    const failure = await untilRead(shown, () => download(path, file));
     shown.saveStatus = failure ? (SAVE_FAILURES.get(failure.code) ?? "failed") : "saved";
     refreshSheet();
   };
