@@ -99,10 +99,8 @@ def test_old_game_keeps_its_payout_and_the_next_game_has_the_new_one(
         assert field_payout(anna) == NEW_PAYOUT
         assert current_version(anna) == NEWEST_RULES + 1
     run_newer(newer, "verify", "--data", anna.data_dir)
-    print(
-        run_newer(newer, "log", "show", ben.data_dir),
-        run_newer(newer, "log", ben.data_dir, code=77),
-    )
+    report, _ = run_newer(newer, "log", ben.data_dir, code=1)  # It reports the kill.
+    assert "2 rolls, up to block" in report
 
 
 def test_stored_lobby_reopens_with_the_newest_rules_and_its_old_link(
