@@ -197,7 +197,8 @@ class GetPayoutProof(LiveRequest, frozen=True, tag="payout_proof"):
     """Get the proof of a roll, and of its result for the player in `slot`.
 
     `session` is a serial number. With `payouts`, the reply has the roll too. The reply is empty
-    unless `chain` is the id of the node's table. The errors are those of `GetRollProof`.
+    unless `chain` is the id of the node's table, and the roll exists. After the error
+    `unavailable`, the node goes on reading the stored game when it is asked again.
     """
 
     chain: str
@@ -213,8 +214,13 @@ class GetPayoutProof(LiveRequest, frozen=True, tag="payout_proof"):
         proofs = caller.feed.proofs(table)
         if not self.payouts and (reply := proofs.recent_payout(self.session, self.roll, self.slot)):
             return reply
-        with _without_paths(caller, ErrorCode.UNAVAILABLE):
-            roll = await proofs.stored.roll(self.session, self.roll, caller.thread_turn)
+        try:
+            with _without_paths(caller, ErrorCode.UNAVAILABLE):
+                roll = await proofs.stored.roll(self.session, self.roll, caller.thread_turn)
+        except OperatorError as error:
+            if error.code is ErrorCode.NOT_FOUND:
+                return PayoutProof()
+            raise
         await caller.next_turn()
         reply = stored_payout(roll, self.slot)
         if self.payouts and roll.view is not None and caller.node.table is table:

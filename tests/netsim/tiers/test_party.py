@@ -26,6 +26,7 @@ LEFT_OUT = {
         "GetApp GetTable SendOperations SitOperation BetOperation CallOperation RollOperation"
     ),
     "A phone makes it, but by its path.": "GetService",
+    "It only saves a file from the stored game.": "GetRollProof",
     "It only serves to draw the page.": "GetTableForm CheckTable GetFailoverFrame",
     "It needs real hardware, servers, logs or processes.": (
         "SetBluetooth CheckConnections SwitchToInternet SetSite CheckPublicUrl SetPublicUrl "

@@ -81,6 +81,8 @@ async def test_guest_gets_a_proof_unless_it_is_too_large(
     file = (await host.fetch(proof_path(host))).body
     assert check_bundle(file, verify).rolls[0].result == host.table.runtime.rolls[0]
     assert (await host.fetch(proof_path(host, 2))).status == 404
+    chain = host.table.runtime.table.chain_id.hex()
+    assert (await host.call("payout_proof", chain=chain, session=0, roll=1))["proof"] is None
     monkeypatch.setattr("node.web.api.requests.GUEST_PROOF_BYTES_MAX", len(file) - 1)
     assert b"ask the host to save it" in (await host.fetch(proof_path(host))).body
 
