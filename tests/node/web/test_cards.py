@@ -366,7 +366,7 @@ def test_rebuy_forgets_the_lost_bets_and_their_chip(show: Open) -> None:
 
 
 def test_guest_in_a_real_match_is_paid_what_the_card_says(visit: Visit, tmp_path: Path) -> None:
-    params = replace(UNTIMED, hands=5, rules=encode_choice(CRAPS, RULES.params))
+    params = replace(UNTIMED, hands=5, rules=encode_choice(CRAPS, RULES.options))
     with single_node_table(tmp_path / "anna", params, "join", "--admit-all") as (address, _):
         phone = sit_down(visit, start_guest_server(address), "Bob")
         card = phone.get_by_role("button", name="One roll")

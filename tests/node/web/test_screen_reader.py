@@ -254,7 +254,7 @@ def make_first_bet(reader: Reader, card: str) -> None:
 
 
 def test_whole_match_is_played_by_keyboard_and_announcements(visit: Visit, tmp_path: Path) -> None:
-    params = replace(UNTIMED, hands=2, rules=encode_choice(CRAPS, RULES.params))
+    params = replace(UNTIMED, hands=2, rules=encode_choice(CRAPS, RULES.options))
     with single_node_table(tmp_path / "anna", params, "join", "--admit-all") as (address, _):
         anna = Reader(visit(address))
         bob = Reader(sit_down(visit, start_guest_server(address), "Bob"))
