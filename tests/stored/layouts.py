@@ -53,6 +53,8 @@ MARKER = re.compile(
 NOT_STORED = re.compile(r".*\.(Record|VersionedParams|_HEAD|REPORT_FILE|\w*(LOG|LOCK)_FILE)")
 """The records and constants that look like part of a stored format, but are not."""
 FILE_NAME = re.compile(r"[a-z-]*\.[a-z]+")
+PHONE_STORAGE = re.compile(r'localStorage\.getItem\((`.*?`)\)|recall\(("seat")\)')
+"""Finds the two parts of the name under which a phone stores its key."""
 COLUMNS = re.compile(r"\w+ (TEXT|INTEGER|REAL|BLOB)\b")
 
 
@@ -219,6 +221,9 @@ def derive(stored: set[str], earlier: Mapping[str, str]) -> Layouts:
     for name in sources():
         if name in stored or REPLICATED.match(name) or READERS.match(name):
             collector.add_module(importlib.import_module(name))
+    for script in (ROOT / "node/web/page/net").glob("*.js"):
+        for match in PHONE_STORAGE.finditer(script.read_text("utf-8")):
+            collector.add("the phone's key", {"constant": match[match.lastindex]})
     return collector.layouts()
 
 
