@@ -78,7 +78,7 @@ def stored_status(
         "table": table.descriptor.name,
         "chain_id": table.chain_id.hex(),
         "members": [{"name": name} for name in names.values()],
-        "chips": {player.name: player.stack for player in players} or None,
+        "chips": None,  # The result's stacks are older, and count open bets at another value.
         "me": next((name for key, name in names.items() if key_id(PublicKey(key)) == owner), ""),
         "height": height,
         "state_root": root,

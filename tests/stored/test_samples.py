@@ -91,8 +91,7 @@ def test_every_table_has_its_state_root_and_its_rolls(samples):
         options = f"--data {data_dir} --table {table}"
         status = samples.ask(f"status {options}")
         assert_includes(status, {key: expected["status"][key] for key in STATUS_KEYS}, path)
-        if samples.has_rules:
-            assert status["chips"] == expected["status"]["chips"]
+        assert status["chips"] == (expected["status"]["chips"] if samples.has_rules else None)
         assert counts(samples.ask(f"fairness {options}")) == counts(expected["fairness"])
         samples.verify(options, expected["verify"])
 
