@@ -3,7 +3,7 @@
 A table keeps the version with which it was founded, and the program executes it under that version.
 """
 
-NEWEST_RULES = 19
+NEWEST_RULES = 20
 """The rules version of this program, and of every new game.
 
 The handshake, new invites, advertisements, the build id and the version mark contain it. Two

@@ -182,7 +182,7 @@ def test_older_version_is_never_rewritten(tmp_path: Path, older: dict, message: 
 def test_documents_state_the_current_rules_version() -> None:
     pattern = (
         r"(?:bitcraps(?=\d+:)|rules version, currently |protocol and version "
-        r"|version: (?=.*; The rules version))(\d+)"
+        r"|version: \d+\.\.(?=.*; The rules version))(\d+)"
     )
     stated = [
         (path.name, int(number))

@@ -36,7 +36,7 @@ def test_table_parameters_with_omitted_fields_are_rejected_as_non_canonical() ->
 @pytest.mark.parametrize(
     "changes",
     [
-        {"version": 2},
+        {"version": DEFAULTS.version + 1},
         {"buy_in": CHIPS_MAX + 1},
         {"reserve_bp": 9_999},
         {"rake_bp": 1_001},

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from netsim.cluster.genesis import build_signed_table
 from node.errors import OperatorError
 from node.game.params import GameParams, encode_params
-from node.game.versions import NEWEST_RULES
+from node.game.versions import KNOWN_RULES, NEWEST_RULES
 from node.group.roles.lobby_host import NewTable
 from node.group.stored_tables import store_new_table
 from node.network.invite import INVITE_PREFIX, Invite, format_invite
@@ -75,7 +75,7 @@ async def test_hall_that_a_motion_opened_is_inherited_as_a_rule(tmp_path: Path) 
     assert request_for(params).rules["hall"] == "1"
 
 
-async def test_parameters_are_inherited_only_under_the_same_rules(tmp_path: Path) -> None:
+async def test_parameters_are_inherited_only_under_known_rules(tmp_path: Path) -> None:
     async with party(tmp_path) as friends:
         (anna,) = await friends.table("anna")
         await anna.go_home()
@@ -83,7 +83,7 @@ async def test_parameters_are_inherited_only_under_the_same_rules(tmp_path: Path
     game, result = replace(game, table=None), results.get(game.chain_id)
     assert result is not None
     assert previous_params(game, results) is not None
-    summary = replace(result.summary, rules_version=NEWEST_RULES - 1)
+    summary = replace(result.summary, rules_version=KNOWN_RULES[0] - 1)
     older = ResultStore(tmp_path / "older", anna.keys.identity.public_key)
     assert older.add(replace(result, summary=summary), Source.OWN)
     assert previous_params(game, older) is None

@@ -16,7 +16,7 @@ from node.game.params import (
     GameParams,
     encode_params,
 )
-from node.game.versions import NEWEST_RULES
+from node.game.versions import KNOWN_RULES, NEWEST_RULES
 from node.network.invite import INVITE_PREFIX, Invite, format_invite, parse_invite
 from node.replica.genesis import (
     Descriptor,
@@ -208,15 +208,15 @@ def test_invite_with_a_valid_checksum_and_an_invalid_field_is_rejected(
 
 
 @pytest.mark.parametrize(
-    ("step", "advice"),
+    ("version", "advice"),
     [
-        (-1, "ask the host to update BitCraps, and to send you a new invite"),
-        (1, "you need to update BitCraps"),
+        (KNOWN_RULES[0] - 1, "ask the host to update BitCraps, and to send you a new invite"),
+        (NEWEST_RULES + 1, "you need to update BitCraps"),
     ],
 )
-def test_invite_for_other_rules_says_who_must_update(step: int, advice: str) -> None:
+def test_invite_for_other_rules_says_who_must_update(version: int, advice: str) -> None:
     with pytest.raises(OperatorError, match=advice):
-        parse_invite(INVITE.replace(INVITE_PREFIX, f"bitcraps{NEWEST_RULES + step}:"))
+        parse_invite(INVITE.replace(INVITE_PREFIX, f"bitcraps{version}:"))
 
 
 def test_link_for_phones_is_recognized_as_no_invite() -> None:
