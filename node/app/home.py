@@ -15,6 +15,8 @@ import trio
 from msgspec.structs import replace
 
 from node.app.demo_table import MATCH_RULES, DemoPlan, practice_plan, practice_table
+from node.app.group_places import GroupPlaces
+from node.app.home_groups import describe_groups
 from node.app.nearby import NearbyTables
 from node.app.page import NodePages, OwnerPage
 from node.clock import wall_clock_ms
@@ -37,8 +39,6 @@ from node.network.invite import Invite, OtherRulesError, parse_invite
 from node.network.invite_dialing import report_version
 from node.network.mdns import DiscoveredTable
 from node.recording.log_setup import log_failure
-from node.replica.names import TABLE_MARK, name_key, table_nickname
-from node.results.standings import PlayerStanding, group_standings, standings, winners
 from node.results.stored_games import (
     StoredGame,
     find_group,
@@ -46,7 +46,6 @@ from node.results.stored_games import (
     previous_params,
     relay_only_choice,
 )
-from node.results.summary import Status
 from node.settings.new_table import TableForm, TableRequest, request_for, table_form, table_settings
 from node.storage.app_settings import load_app_settings, update_app_settings
 from node.storage.config import Config, DataDir
@@ -54,20 +53,17 @@ from node.storage.folder import kept_or_temporary
 from node.storage.internet import InternetOptions, choose_internet, internet_notice
 from node.storage.player import parse_nickname, player_config
 from node.storage.stored_lobby import StoredLobby, load_lobby
-from node.storage.table_file import OtherVersionError
+from node.storage.table_file import OtherVersionError, Table
 from node.texts import Text, Wording
 from node.views.wording import as_sentence
 from node.web.guests.server import GuestServer
-from node.web.state.app_state import EarlierGame, HomeGroup
+from node.web.state.app_state import HomeGroup
 
 AwayTask: TypeAlias = Callable[[], Awaitable[None]]
 """A task that runs while the page shows a lobby or a table instead of Home.
 
 If it raises an error, the page returns to Home and shows that error.
 """
-
-GAMES_LISTED = 100
-"""The most past games that the Home screen lists. `bitcraps tables` lists all of them."""
 
 
 class Home(OwnerPage):
@@ -82,6 +78,7 @@ class Home(OwnerPage):
         self._data_dir = node.data_dir
         self._update(nickname=_saved_nickname(node.data_dir))
         self._nearby = NearbyTables(self._show_nearby)
+        self._places = GroupPlaces(node, self._show_places)
         self._games: list[StoredGame] = []
         self._send_away_task, self._away_tasks = trio.open_memory_channel[AwayTask](1)
         self._away_task_scope = trio.CancelScope()
@@ -103,7 +100,7 @@ class Home(OwnerPage):
             self._reopen(lobby)
         elif load_app_settings(self._data_dir).is_playing:
             for game in self._games:
-                if game.is_current and game.unfinished_table is not None:
+                if game.is_current and self._table_to_resume(game) is not None:
                     self.resume(game.chain_id.hex())
                 elif (
                     game.is_current and game.error and not isinstance(game.error, OtherVersionError)
@@ -127,12 +124,17 @@ class Home(OwnerPage):
     def _show_nearby(self) -> None:
         self._update(nearby=self._nearby.listing(), nearby_problem=self._nearby.problem)
 
+    def _show_places(self) -> None:
+        if self.state.value.stage == "home":
+            self._update(group_places=self._places.listing())
+
     async def _run_away_tasks(self) -> None:
         while True:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(
                     self._nearby.run, self._scan_bluetooth, self._node.uses_bluetooth
                 )
+                nursery.start_soon(self._places.run, self._nearby.on_network)
                 nursery.start_soon(self._follow_decisions)
                 away_task = await self._away_tasks.receive()
                 nursery.cancel_scope.cancel()
@@ -174,7 +176,7 @@ class Home(OwnerPage):
             await self._node.decisions.changed.wait()
             with suppress(OperatorError):
                 self._require_home()
-                self._update(groups=self._load_groups())
+                self._reload_groups()
 
     async def _follow_node(self) -> None:
         """Wait until the node has left its lobby or game. Raise the error that ended it, if any."""
@@ -226,9 +228,11 @@ class Home(OwnerPage):
             groups = await trio.to_thread.run_sync(self._load_groups)
         except (OperatorError, OSError) as error:
             message = message or self._report(error)
+        self._places.set_games(self._games)
         self._update(
-            stage="home", error=message, progress="", practice=False, lobby=None, groups=groups
-        )
+            stage="home", error=message, progress="", practice=False, lobby=None, groups=groups,
+            group_places=(),
+        )  # fmt: skip
 
     def _report(self, error: BaseException) -> Wording:
         """Log and print an error, and return a sentence that describes it on the Home screen."""
@@ -244,10 +248,11 @@ class Home(OwnerPage):
 
     def _load_groups(self) -> tuple[HomeGroup, ...]:
         self._games = self._node.games()
-        tables: dict[bytes, list[StoredGame]] = {}
-        for table in [table for table in reversed(self._games) if table.group][:GAMES_LISTED]:
-            tables.setdefault(table.group, []).append(table)
-        return tuple(_describe_group(own, self._node) for own in tables.values())
+        return describe_groups(self._games, self._node, _saved_nickname(self._data_dir))
+
+    def _reload_groups(self) -> None:
+        self._update(groups=self._load_groups())
+        self._places.set_games(self._games)
 
     def _config(self, nickname: str | None = None) -> Config:
         if nickname is not None:
@@ -269,8 +274,9 @@ class Home(OwnerPage):
         self._away_task_scope, self._opens_guests = trio.CancelScope(), opens_guests
         self._send_away_task.send_nowait(away_task)
         self._update(
-            stage="joining", progress=progress, error="", groups=(), nearby=(), internet_notice=""
-        )
+            stage="joining", progress=progress, error="", groups=(), nearby=(), group_places=(),
+            internet_notice="",
+        )  # fmt: skip
 
     async def set_bluetooth(self, *, is_on: bool) -> None:
         """Store whether to use Bluetooth. Turning it on is refused unless the adapter works."""
@@ -341,20 +347,23 @@ class Home(OwnerPage):
     def join(self, nickname: str, link: str, nearby: str) -> None:
         """Start joining a table, or returning to one at which the player has a seat.
 
-        `nearby` is the id of a table in the list of nearby ones. If it is "", the invite in the
+        `nearby` is the id of a nearby table or of a group's place. If it is "", the invite in the
         pasted text `link` is used.
         """
         self._require_home()
-        config = self._config(nickname)
+        config, place = self._config(nickname), self._places.find(nearby)
         try:
-            invite = self._nearby.invite(nearby) if nearby else _parse_link(link)
+            if place is not None:
+                invite = place.invite
+            else:
+                invite = self._nearby.invite(nearby) if nearby else _parse_link(link)
         except OtherRulesError as error:
             group, options = error.invite.group, self._node.options.internet
             is_hidden = hides_address(self._data_dir, group, options, config.internet)
             self._leave_home(partial(_refuse_version, error, is_hidden=is_hidden), "")
             return
         guest_group = load_app_settings(self._data_dir).guest_group
-        self._node.join(config, invite)
+        self._node.join(config, invite, may_resume=place is None)
         self._leave_home(
             self._follow_node,
             Text("progress_looking"),
@@ -364,15 +373,19 @@ class Home(OwnerPage):
         self._remember(config.nickname)
 
     def resume(self, game_id: str) -> None:
-        """Start rejoining the table of an unfinished game, without waiting for the result."""
+        """Start rejoining an unfinished game or a group's `last_table`, without waiting for it."""
         self._require_home()
-        tables = {game.chain_id.hex(): game.unfinished_table for game in self._games}
-        if (table := tables.get(game_id)) is None:
+        game = next((game for game in self._games if game.chain_id.hex() == game_id), None)
+        if game is None or (table := self._table_to_resume(game)) is None:
             raise OperatorError(Text("game_gone"), ErrorCode.NOT_FOUND)
         guest_group = load_app_settings(self._data_dir).guest_group
         self._node.resume(self._config(), table)
         had_guests = self._serves_guests_again(guest_group)
         self._leave_home(self._follow_node, Text("progress_returning"), opens_guests=had_guests)
+
+    def _table_to_resume(self, game: StoredGame) -> Table | None:
+        is_last = any(group.last_table == game.chain_id.hex() for group in self.state.value.groups)
+        return game.table if is_last else game.unfinished_table
 
     def _serves_guests_again(self, guest_group: bytes) -> bool:
         group = self._node.group
@@ -388,7 +401,7 @@ class Home(OwnerPage):
         if not games:
             raise OperatorError(Text("game_not_here"), ErrorCode.NOT_FOUND)
         self._node.delete([table for table in self._games if table.game in games], force=force)
-        self._update(groups=self._load_groups())
+        self._reload_groups()
 
     def delete_group(self, group_id: str, *, force: bool) -> None:
         """Delete a group's tables and game results, and the player's local notes on that group."""
@@ -397,7 +410,7 @@ class Home(OwnerPage):
         if not tables:
             raise OperatorError(Text("group_not_here"), ErrorCode.NOT_FOUND)
         self._node.delete_group(tables, force=force)
-        self._update(groups=self._load_groups())
+        self._reload_groups()
 
     def practice(self, nickname: str, name: str = "") -> None:
         """Start opening a practice match against bots. It has its own keys, and keeps no result."""
@@ -455,7 +468,7 @@ class Home(OwnerPage):
             raise OperatorError("no other computer is known to play as you")
         self._node.replace_player()
         self._remember("")
-        self._update(groups=self._load_groups())
+        self._reload_groups()
 
 
 def _parse_link(text: str) -> Invite:
@@ -480,56 +493,3 @@ def _saved_nickname(data_dir: DataDir) -> str:
         last_entered = load_app_settings(data_dir).nickname or None
         return player_config(data_dir, last_entered).nickname
     return ""
-
-
-def _describe_group(tables: Sequence[StoredGame], node: Node) -> HomeGroup:
-    """Return the start screen's entry for one group of players, with its games and standings.
-
-    `tables` are the group's tables that the node's player has attended, newest first.
-    """
-    group = tables[0].group
-    results = node.results
-    me = node.keys.identity.public_key
-    owner = name_key(_saved_nickname(node.data_dir))
-    own_names = {name_key(table.name_of(me)) for table in tables}
-
-    def is_me(row: PlayerStanding) -> bool:
-        # A table's nickname may be shortened, and then fits other names with the same start.
-        name = table_nickname(row.name) if name_key(row.name) == owner else row.name + TABLE_MARK
-        return me.hex() in row.devices or name_key(name) in own_names
-
-    summaries = {
-        (group, game[0].summary.game): [results.people(group).named(held.summary) for held in game]
-        for game in results.games(group)
-    }
-    void = results.tally(group).void
-    people = group_standings([*summaries.values()], void).players
-    won_by = dict(zip(summaries, winners([*summaries.values()], void), strict=True))
-    games: dict[tuple[bytes, bytes], EarlierGame] = {}
-    for table in sorted(tables, key=lambda table: (table.unfinished_table is None, table.is_left)):
-        stored = [other for other in tables if other.game == table.game and other.has_files]
-        if not stored or table.game in games:
-            continue
-        rows = standings(summaries.get(table.game, ())).players
-        players = () if table.summary is None else table.summary.players
-        is_removed = any(player.identity == me and player.removed for player in players)
-        counted = summaries.get(table.game)
-        is_over = counted and (counted[-1].status == Status.ENDED or table.game != [*summaries][-1])
-        games[table.game] = EarlierGame(
-            id=table.chain_id.hex(),
-            name=table.name,
-            date_ms=table.time_ms,
-            players=len(rows) or (len(table.table.first_members()) if table.table else 0),
-            winners=won_by.get(table.game, ()),
-            has_no_winner=bool(is_over) and table.game[1] in void,
-            net=sum(row.net for row in rows if is_me(row)),
-            can_resume=table.unfinished_table is not None and not is_removed,
-            has_result=table.summary is not None,
-            has_unsettled_roll=any(other.has_unsettled_roll for other in stored),
-            has_older_rules=isinstance(table.error, OtherVersionError),
-        )
-    own_row = next((index for index, row in enumerate(people) if is_me(row)), -1)
-    return HomeGroup(
-        id=group.hex(), name=tables[0].name, people=people, me=own_row, games=tuple(games.values()),
-        results_waiting=results.count_waiting(group),
-    )  # fmt: skip

@@ -1,6 +1,6 @@
 """The list of nearby tables that the app's start screen shows."""
 
-from collections.abc import Awaitable, Callable, Iterable
+from collections.abc import Awaitable, Callable, Collection, Iterable
 from typing import TypeAlias
 
 import trio
@@ -33,6 +33,8 @@ class NearbyTables:
         self._on_change = on_change
         self.problem: Wording = ""
         """Why the last search of the local network failed, or ""."""
+        self.on_network = Watched[Collection[DiscoveredTable]](())
+        """All advertisements on the local network, including those without names."""
         # The last two searches, by whether they used Bluetooth. A reply can get lost in one.
         self._searches: dict[bool, list[tuple[DiscoveredTable, ...]]] = {False: [], True: []}
         self._tables: dict[str, DiscoveredTable] = {}  # In the order in which they appeared.
@@ -42,7 +44,13 @@ class NearbyTables:
 
         While `is_on` is true, also search over Bluetooth by calling `scan`.
         """
-        self._searches, self._tables = {False: [], True: []}, {}
+        try:
+            await self._search(scan, is_on)
+        finally:
+            self._searches, self._tables = {False: [], True: []}, {}
+            self.on_network.set(())
+
+    async def _search(self, scan: Search, is_on: Watched[bool]) -> None:
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._repeat, mdns.browse_tables, False)
             while True:
@@ -76,6 +84,7 @@ class NearbyTables:
         self._searches[is_bluetooth] = [*self._searches[is_bluetooth][-1:], tuple(found)]
         tables = self._found(is_bluetooth=True) | self._found(is_bluetooth=False)
         self._tables = {key: tables[key] for key in (*self._tables, *tables) if key in tables}
+        self.on_network.set(tuple(self._found(is_bluetooth=False).values()))
         self._on_change()
 
     def _found(self, *, is_bluetooth: bool) -> dict[str, DiscoveredTable]:

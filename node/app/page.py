@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from node.control.api import Route, operation_rate
 from node.errors import NoTableError, printable_line
 from node.group.roles.joiner import Joiner
+from node.group.roles.lobby_host import LobbyHost
 from node.lifecycle.node import AtTable, Hosting, Joining, Node
 from node.network.adapter import bluetooth_notice
 from node.network.invite import guest_link
@@ -197,6 +198,10 @@ class OwnerPage:
             bluetooth_notice=notice,
             backs_up_phones=group.may_open_guest_port if group and has_choice else None,
         )  # fmt: skip
+        if group is not None:
+            role = group.role
+            place = role.elsewhere.place if isinstance(role, LobbyHost | Joiner) else None
+            self._update(group_places=() if place is None else (place.view,))
         match self._node.stage.value:
             case Hosting(lobby) if not self._opens_guests and group is not None:
                 address = self._own_pages.feed.guest_address

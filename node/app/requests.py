@@ -82,8 +82,8 @@ class CheckTable(Request, frozen=True):
 class JoinTable(Request, frozen=True):
     """Join a lobby or a running table.
 
-    `nearby` is the id of a table in the list of nearby tables. If it is "", the invite in the
-    pasted text `link` is used.
+    `nearby` is the id of one of the app's `nearby` or `group_places`. If it is "", the invite in
+    the pasted text `link` is used.
     """
 
     nickname: str
@@ -123,7 +123,7 @@ class Practice(Request, frozen=True):
 
 @ROUTES.add("POST /app/resume", body=ALL_FIELDS)
 class ResumeGame(Request, frozen=True):
-    """Return to the unfinished game with this id."""
+    """Return to the unfinished game with this id, or to a group's `last_table`."""
 
     id: str
 

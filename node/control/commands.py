@@ -20,6 +20,7 @@ from node.control.requests import (
     DecideHall,
     DecideRequest,
     GetInvite,
+    JoinGroup,
     LeaveTable,
     LetBack,
     NextGame,
@@ -152,7 +153,7 @@ class Help(msgspec.Struct, frozen=True):
 
 RequestCommand: TypeAlias = (
     GetInvite | ResetInvite | ShowQrCode | LetBack | DecideRequest | StartGame | AgreeToLobby
-    | NextGame | DecideHall | DecideAddress | ListAddresses | ApproveComputers
+    | NextGame | DecideHall | DecideAddress | ListAddresses | ApproveComputers | JoinGroup
 )  # fmt: skip
 """A command that is one request to the node, and whose answer needs no view of a table."""
 RemoteCommand: TypeAlias = (
@@ -169,6 +170,8 @@ def parse_lobby_line(line: str, lobby: LobbyView | None) -> RequestCommand | Hel
     """
     if len(line) > LINE_CHARS_MAX:
         return _too_long(line)
+    if line.lower().split() == ["join"]:
+        return JoinGroup()
     if lobby is None:
         return Refused(lobby_help(None))
     words, shown, is_host = line.lower().split(), lobby.agreement.shown, bool(lobby.invite)

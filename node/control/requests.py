@@ -11,11 +11,13 @@ import trio
 from msgspec import Meta
 
 from node.control.api import ALL_FIELDS, Caller, Request, Routes
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.game.operations import Roll
 from node.game.params import encode_params
 from node.game.receipts import Receipt
 from node.group.next_table.commands import Cancel, Reconsider
+from node.group.roles.joiner import Joiner
+from node.group.roles.lobby_host import LobbyHost
 from node.lifecycle.node import Hosting, Joining
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
@@ -370,6 +372,25 @@ class CancelClick(Request, frozen=True):
 
     async def handle(self, caller: Caller) -> None:
         (await caller.node.driver()).step(Cancel())
+
+
+@ROUTES.add("POST /app/join-group", body=ALL_FIELDS)
+class JoinGroup(Request, frozen=True):
+    """Leave this node's lobby for the group's other lobby or table, which a known computer has.
+
+    A host's own lobby closes. The request approves nobody.
+
+    Attributes:
+        id: The id of that place in the app's `group_places`, or "" for the one that is offered now.
+    """
+
+    id: Shown = ""
+
+    async def handle(self, caller: Caller) -> None:
+        role = caller.node.group.role if caller.node.group else None
+        if not isinstance(role, LobbyHost | Joiner):
+            raise OperatorError(Text("group_not_found"), ErrorCode.NOT_FOUND)
+        await role.join_elsewhere(self.id)
 
 
 class LeaveReply(msgspec.Struct, frozen=True):

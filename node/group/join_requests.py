@@ -4,7 +4,6 @@ import logging
 from collections.abc import Callable
 from weakref import WeakKeyDictionary
 
-import trio
 from msgspec.structs import replace
 
 from node.clock import monotonic_ms
@@ -36,11 +35,6 @@ LINGER_MS = 5_000
 """How long the request of an uninvited computer stays listed after its link has closed.
 
 Otherwise a flood of short connections would change the list faster than anyone can read it.
-"""
-UNLISTED_SECONDS = 600
-"""How long a table that admits nobody is advertised after this computer joins a network or wakes.
-
-Its other computers may have new addresses too, and may arrive some minutes later.
 """
 WAKES_PER_SECOND = 2
 WAKES_BURST = 20
@@ -81,7 +75,8 @@ class JoinRequestHandler:
     def advertisement(self, name: str, *addresses: str) -> DiscoveredTable | None:
         """Return what nearby players see of the table `name`, or None if it admits nobody.
 
-        For `UNLISTED_SECONDS`, such a table has a nameless advertisement, which no list shows.
+        If the group has other computers, such a table has a nameless advertisement for them, which
+        no list shows.
         """
         facts = self._role.admission_facts()
         if facts is None or facts.me is None:
@@ -92,10 +87,11 @@ class JoinRequestHandler:
         return DiscoveredTable("", "", invite, has_started=True) if self._may_be_sought() else None
 
     def _may_be_sought(self) -> bool:
-        """Return True if other computers of this table may not know this one's new address."""
-        if (runtime := self._group.runtime) is None or not runtime.mesh.other_peers:
-            return False
-        return trio.current_time() < runtime.mesh.woke_at + UNLISTED_SECONDS
+        """Return True if the group has another computer, which may look for this one."""
+        group = self._group
+        entries = (*group.roster.entries, *group.earlier_members)
+        has_known = any(not entry.guest and entry.identity != group.identity for entry in entries)
+        return has_known or bool(group.runtime and group.runtime.mesh.other_peers)
 
     # The player.
 

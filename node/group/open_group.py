@@ -262,7 +262,7 @@ class OpenGroup:
         self.role, self.runtime, self._exchange = role, runtime, exchange
         self.internet, self.next_internet = internet, next_internet
         self._entered_secret = b"" if is_resumed else self.phone_secret
-        self.earlier_members = _last_members(self.results, self.id, before=self.chain_id)
+        self.earlier_members = last_members(self.results, self.id, before=self.chain_id)
         players = (p for result in self.results.results(self.id) for p in result.summary.players)
         self.admission.set_history(
             last_phones=(entry.identity for entry in self.earlier_members if entry.guest),
@@ -502,7 +502,7 @@ class OpenGroup:
         return self._exchange.open(identity)
 
 
-def _last_members(results: ResultStore, group: bytes, *, before: bytes) -> list[Entry]:
+def last_members(results: ResultStore, group: bytes, *, before: bytes) -> list[Entry]:
     """Return the members of the player's last table of a group, other than the table `before`.
 
     The computers are those of the last table that had several, so that a node that has played

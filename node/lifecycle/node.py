@@ -258,10 +258,14 @@ class Node:
             if stored is None:
                 self._forget_lobby()
             with node_log(group.player, delay=True):
-                table = await host_table(group, plan, show, stored)
-            if table is not None:
+                found = await host_table(group, plan, show, stored)
+            if isinstance(found, Invite):
+                self._forget_lobby(playing_with=group.id)
+                self._enter(Joining(None, Text("progress_looking")))
+                return await self._follow(group, found, may_resume=False)
+            if found is not None:
                 self.results.mark_hosted(group.id)
-            return table
+            return found
 
         group_id = stored.group if stored else plan.group or os.urandom(NONCE_BYTES)
         has_relays = bool(stored and stored.internet) or self._has_relays(plan.previous)
@@ -291,15 +295,19 @@ class Node:
         except OperatorError as error:
             log.warning("lobby not deleted reason=%s", error)
 
-    def join(self, config: Config, invite: Invite) -> None:
-        """Follow an invite to the current game of its group, and play there."""
+    async def _follow(self, group: OpenGroup, invite: Invite, *, may_resume: bool) -> Table:
+        def show(lobby: LobbyView | None, progress: Wording) -> None:
+            self._enter(Joining(lobby, progress))
 
-        async def find_table(group: OpenGroup) -> Table:
-            with node_log(group.player, delay=True):
-                return await join_table(
-                    group, invite, lambda lobby, text: self._enter(Joining(lobby, text))
-                )
+        with node_log(group.player, delay=True):
+            return await join_table(group, invite, show, may_resume=may_resume)
 
+    def join(self, config: Config, invite: Invite, *, may_resume: bool = True) -> None:
+        """Follow an invite to the current game of its group, and play there.
+
+        `join_table` explains `may_resume`.
+        """
+        find_table = partial(self._follow, invite=invite, may_resume=may_resume)
         # `join_table` explains why a hidden player cannot follow an invite without a relay.
         internet = self._internet_for(invite.group, config, has_relays=True)
         self._begin(config, invite.group, internet, find_table, Joining())

@@ -18,6 +18,27 @@ A blocked address also loses the seats that it has.
 """
 
 
+PlaceKind: TypeAlias = Literal["lobby", "game", "results"]
+
+
+class GroupPlace(msgspec.Struct, frozen=True, kw_only=True):
+    """A lobby or table of one of the player's groups, as a known computer on the LAN reports it.
+
+    Attributes:
+        id: Selects this place in a request to join.
+        group: The group id in hexadecimal.
+        name: The name of the table or of the group's last game, or "".
+        host: The name under which the player knows that computer.
+        kind: Whether it hosts a lobby, is in a game, or is on the results of one.
+    """
+
+    id: str
+    group: str
+    name: str
+    host: str
+    kind: PlaceKind
+
+
 def address_text(address: str) -> str:
     """Return the words that say where a phone comes from, such as `from 192.0.2.7`."""
     return f"through the {address}" if address in {RELAY, PROXY} else f"from {address}"

@@ -5,8 +5,8 @@ from node.group.presence import REFUSAL_CHARS_MAX, Answer
 from node.texts import Text, Wording, as_clause
 
 REFUSAL_CODES = frozenset({
-    "host_left", "join_declined", "join_declined_needs_link", "join_link_expired",
-    "join_lobby_full", "join_name_in_use", "join_older_game", "join_removed",
+    "host_moved_on", "host_left", "join_declined", "join_declined_needs_link",
+    "join_link_expired", "join_lobby_full", "join_name_in_use", "join_older_game", "join_removed",
     "join_seat_contested", "receipt_closed_table", "receipt_duplicate_member", "receipt_locked",
     "receipt_removed", "receipt_table_full",
 })  # fmt: skip

@@ -7,7 +7,7 @@ from functools import partial
 import trio
 from msgspec.structs import replace
 
-from node.errors import OperatorError
+from node.errors import ErrorCode, OperatorError
 from node.group.admission.policy import verified_applicant
 from node.group.admission.refusals import LOBBY_FULL_CODE
 from node.group.copy_warnings import COPY_FOUND
@@ -26,6 +26,7 @@ from node.group.presence import (
     Presence,
     Terms,
 )
+from node.group.roles.elsewhere import Elsewhere
 from node.group.roles.first_table import (
     Show,
     describe_table,
@@ -38,6 +39,7 @@ from node.group.roles.first_table import (
 from node.group.roles.own_history import has_final_block
 from node.group.signature_store import load_void_signatures
 from node.group.stored_tables import restore_members
+from node.group.whereabouts import Place
 from node.network import mdns
 from node.network.address_book import load_address_book
 from node.network.broker_links import open_rendezvous, watch_outage
@@ -60,6 +62,7 @@ from node.storage.table_file import Table
 from node.texts import Text, Wording, as_clause
 from node.views.lobby import LobbyPlayer, LobbyView
 from node.views.versions import versions_text
+from node.watched import Watched
 from transport.base import Address, LinkFault, LinkRefused
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import dial_first
@@ -95,6 +98,7 @@ class Joiner:
     Attributes:
         own: The record that describes this computer to its peers.
         driver: Runs the lobby, and asks for a seat.
+        elsewhere: Offers the group's lobby or table while the inviter has neither to offer.
     """
 
     def __init__(
@@ -109,6 +113,8 @@ class Joiner:
         self.own, self._group, self._invite, self._show = own, group, invite, show
         self._host: Presence | None = None  # The latest, even if its link has closed.
         self._shown_terms: Terms | None = None  # Those of the last lobby.
+        self.elsewhere = Elsewhere(group, self._is_better)
+        self._leaves_for = Watched[Invite | None](None)
         group.enter(self, internet, internet)
         self.driver = Driver(group, self)
 
@@ -145,7 +151,7 @@ class Joiner:
             for note in stack_notes(now.lobby, now.click.screen):
                 self._group.notices.warn(f"Warning: {as_clause(note)}.")
         if (heard := self._group.peers.heard().get(self._invite.host)) is None:
-            self._show(None, Text("progress_reconnecting") if self._host else "")
+            self._show(None, _unlinked_text(self._host) if self._host else "")
             return
         peer, host = heard
         if host.hosted:
@@ -174,13 +180,43 @@ class Joiner:
             removed_names=roster.removed_names,
         )  # fmt: skip
 
+    # The group's other places.
+
+    def _is_stranded(self) -> bool:
+        """Return True if the inviter has gone, or only has the results of a game."""
+        host = self._group.peers.presences().get(self._invite.host)
+        return self._host is not None and (host is None or bool(host.is_finished))
+
+    def _is_better(self, place: Place) -> bool:
+        host = self._group.peers.presences().get(self._invite.host)
+        is_inviters = place.invite.host == self._invite.host
+        is_same = is_inviters or (host is not None and place.kind == "results")
+        return self._is_stranded() and not is_same
+
+    async def join_elsewhere(self, place_id: str) -> None:
+        """End `follow` in order to join the place that `elsewhere` offers, if that is still open.
+
+        Raises `OperatorError` if it is not.
+        """
+        place = self.elsewhere.shown(place_id)
+        if not await self.elsewhere.is_open(place):
+            raise OperatorError(Text("group_not_found"), ErrorCode.NOT_FOUND)
+        self._leaves_for.set(place.invite)
+
+    async def _leave_on_request(self, scope: trio.CancelScope) -> None:
+        await self._leaves_for.wait_for(bool)
+        if self.driver.next_table is None:
+            scope.cancel()
+
     # The link to the inviter.
 
-    async def follow(self, listen: Address, rendezvous: Rendezvous | None) -> Table:
+    async def follow(
+        self, listen: Address, rendezvous: Rendezvous | None, *, may_resume: bool = True
+    ) -> Table | Invite:
         """Dial the inviter, ask for a seat, and return the table at which this node will play.
 
-        If the inviter cannot be reached, and this node has an unfinished game with the same group
-        of players, return that game's table instead. The node will listen on `listen` there.
+        The node will listen on `listen` there. After `join_elsewhere`, the result is the invite to
+        follow instead. `may_resume` is explained at `join_table`.
 
         Raises:
             OperatorError: The inviter is unreachable, refuses, or sends invalid data.
@@ -196,12 +232,14 @@ class Joiner:
             )
 
         try:
-            link = await self._dial_until_answered(dial)
-        except OperatorError:
+            link = await (self._dial_until_answered(dial) if may_resume else dial())
+        except OperatorError as error:
             if self.driver.has_met_copy:
                 group.notices.warn_of_copy(COPY_FOUND)
                 raise OperatorError(Text("join_own_keys")) from None
-            if (table := self._unfinished_table()) is not None:
+            if not (may_resume or isinstance(error, OtherHostVersionError)):
+                raise OperatorError(Text("group_not_found")) from None
+            if may_resume and (table := self._unfinished_table()) is not None:
                 return self._return_to(table)
             if self._invite.host == group.identity:
                 raise OperatorError(_OWN_LINK) from None
@@ -215,12 +253,17 @@ class Joiner:
             nursery.start_soon(self._keep_linked, link, dial)
             nursery.start_soon(self._require_answer)
             nursery.start_soon(follow_addresses, group, self, listen)
+            nursery.start_soon(self.elsewhere.search, self._is_stranded)
+            nursery.start_soon(self._leave_on_request, nursery.cancel_scope)
             if rendezvous is not None:
                 nursery.start_soon(watch_outage, rendezvous, group.notices.warn_of_outage)
             if group.player.confirms:
                 nursery.start_soon(self._check_rules)
-            table = await self.driver.run()
+            await self.driver.run()
             nursery.cancel_scope.cancel()
+        if (table := self.driver.next_table) is None:
+            assert self._leaves_for.value is not None, "nothing else ends the driver early"
+            return self._leaves_for.value
         state = self.driver.machine.state
         if isinstance(state, Moved) and state.click and not group.player.confirms:
             group.notices.warn_about("unknown host", "")  # The player has pressed Ready anyway.
@@ -419,6 +462,13 @@ class Joiner:
         write_internet(table_dir.internet, internet)
 
 
+def _unlinked_text(host: Presence) -> Text:
+    """Return what a node waits for that has lost its inviter, whose last presence was `host`."""
+    if host.chain_id == NO_CHAIN:
+        return Text("progress_host_away", {"host": host.sender.member.nickname})
+    return Text("progress_reconnecting")
+
+
 def _waiting_text(host: Presence) -> Wording:
     """Return the sentence that tells a joining player that their request awaits approval.
 
@@ -429,6 +479,8 @@ def _waiting_text(host: Presence) -> Wording:
         return ""
     if answer.code == LOBBY_FULL_CODE:
         return Text("progress_lobby_full")
+    if host.is_finished:
+        return Text("progress_next_game")
     if answer.needed > 1:
         return Text("progress_approvals", {"approvals": answer.approvals, "count": answer.needed})
     if host.chain_id == NO_CHAIN:
@@ -436,13 +488,27 @@ def _waiting_text(host: Presence) -> Wording:
     return Text("progress_admission")
 
 
-async def join_table(group: OpenGroup, invite: Invite, show: Show) -> Table:
+async def join_table(
+    group: OpenGroup, invite: Invite, show: Show, *, may_resume: bool = True
+) -> Table:
     """Join the table that an invite leads to, store it as the current table, and return it.
+
+    If the inviter cannot be reached, the node looks for the group's other computers, and then
+    resumes its own unfinished game of the group. Pass False as `may_resume` to fail instead,
+    because the player has chosen a place at which the inviter has just been seen.
 
     Raises:
         OperatorError: The inviter is unreachable or refuses. The error may be wrapped in an
             exception group.
     """
+    while isinstance(found := await _follow(group, invite, show, may_resume=may_resume), Invite):
+        invite, may_resume = found, False
+    return found
+
+
+async def _follow(
+    group: OpenGroup, invite: Invite, show: Show, *, may_resume: bool
+) -> Table | Invite:
     player = group.player
     data_dir, config = player.data_dir, player.config
     stored = data_dir.table_ids()
@@ -457,8 +523,8 @@ async def join_table(group: OpenGroup, invite: Invite, show: Show) -> Table:
         own = own_computer(player, addresses)
         joiner = Joiner(group, invite.with_internet(meeting), own, internet, show_lobby)
         async with open_rendezvous(meeting, credentials_of(player.keys)) as rendezvous:
-            table = await joiner.follow(address, rendezvous)
-    if table.chain_id not in stored:
+            table = await joiner.follow(address, rendezvous, may_resume=may_resume)
+    if isinstance(table, Table) and table.chain_id not in stored:
         save_port(data_dir, config, address)
         if table.slot_of(group.identity) is not None and player.unattended is None:
             describe_table(table.descriptor, group.notices)

@@ -7,7 +7,7 @@ import msgspec
 import trio
 from msgspec.structs import replace
 
-from node.errors import OperatorError, trying_to
+from node.errors import ErrorCode, OperatorError, trying_to
 from node.game.params import decode_params, encode_params
 from node.group.admission.policy import AdmissionFacts
 from node.group.admission.refusals import refusal_answer
@@ -19,6 +19,7 @@ from node.group.next_table.states import Moved, Stopped
 from node.group.open_group import LocalPlayer, OpenGroup
 from node.group.presence import Computer, Terms
 from node.group.presence_sender import FAREWELL_SECONDS
+from node.group.roles.elsewhere import Elsewhere
 from node.group.roles.first_table import (
     Show,
     describe_table,
@@ -28,10 +29,12 @@ from node.group.roles.first_table import (
     saved_port,
     with_status,
 )
+from node.group.whereabouts import Place
 from node.network import mdns
 from node.network.adapter import hosting_warning
 from node.network.broker_links import watch_outage
 from node.network.interfaces import announced_addresses, reserve_port
+from node.network.invite import Invite
 from node.replica.genesis import MEMBERS_MAX, lobby_id_of
 from node.replica.membership import Membership, new_member
 from node.replica.names import TABLE_MARK, name_key, table_nickname, validate_name
@@ -53,6 +56,10 @@ from transport.base import Address
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import LinkListener
 from transport.link import NO_CHAIN, Link
+
+GIVE_WAY_SECONDS = 3.0
+"""How long the host with the greater key waits for the other to stay, if both want to leave."""
+GIVE_WAY_PAUSE_SECONDS = 0.3
 
 
 class NewTable(msgspec.Struct, frozen=True, kw_only=True):
@@ -97,6 +104,7 @@ class LobbyHost:
     Attributes:
         own: The record that describes this computer to its peers.
         driver: Runs the lobby.
+        elsewhere: Offers another lobby of the group, or a table at which it is playing.
     """
 
     def __init__(
@@ -117,26 +125,68 @@ class LobbyHost:
         self._stored: StoredLobby | None = None
         self._last_table = last_table_id(group.player.data_dir)
         self._until_closed = trio.CancelScope()
+        self.elsewhere = Elsewhere(group, lambda place: place.kind == "lobby" or place.is_busy)
+        self._leaves_for: Place | None = None
         self._has_internet = trio.Event()
         if internet is not None:
             self._has_internet.set()
         group.enter(self, internet, internet)
         self.driver = Driver(group, self, sound_params=[plan.params])
 
-    async def run(self) -> Table | None:
-        """Return the table that the lobby founds, or None after `close`. Raises as `Driver.run`."""
+    async def run(self) -> Table | Invite | None:
+        """Return the table that the lobby founds. Raises as `Driver.run`.
+
+        After `join_elsewhere`, the result is the invite to follow. After `close`, it is None.
+        """
         with self._until_closed:
             return await self.driver.run()
-        if self.driver.next_table is None:
-            await self._dismiss_joiners()
-        return None
+        if self.driver.next_table is not None:
+            return None
+        if (place := self._leaves_for) is None:
+            await self._dismiss_joiners(Text("host_left"))
+            return None
+        notice = Text("host_moved_on", {"host": self.own.member.nickname, "name": place.host})
+        await self._dismiss_joiners(notice)
+        return place.invite
 
     def close(self) -> None:
         """End `run`, which tells the computers in the lobby not to wait for a restart."""
+        self._leaves_for = None
         self._until_closed.cancel()
 
-    async def _dismiss_joiners(self) -> None:
-        peers, answer = self._group.peers, refusal_answer(Text("host_left"))
+    async def join_elsewhere(self, place_id: str) -> None:
+        """End `run` in order to join the place that `elsewhere` offers, if that is still open.
+
+        This lobby accepts no link while it asks there. Of two hosts who click at once, at most one
+        therefore finds the other's lobby open.
+
+        Raises:
+            OperatorError: That place has closed or is closing, or this lobby's game has started.
+        """
+        if self._leaves_for is not None:
+            return
+        place = self._leaves_for = self.elsewhere.shown(place_id)
+        try:
+            if not await self._stays_open(place):
+                raise OperatorError(Text("group_not_found"), ErrorCode.NOT_FOUND)
+            if self.driver.next_table is not None:
+                raise OperatorError(Text("game_already_started"))
+            self._until_closed.cancel()
+        finally:
+            if not self._until_closed.cancel_called:
+                self._leaves_for = None
+
+    async def _stays_open(self, place: Place) -> bool:
+        gives_way = place.invite.host < self._group.identity
+        deadline = trio.current_time() + (GIVE_WAY_SECONDS if gives_way else 0)
+        while not await self.elsewhere.is_open(place):
+            if trio.current_time() >= deadline:
+                return False
+            await trio.sleep(GIVE_WAY_PAUSE_SECONDS)
+        return True
+
+    async def _dismiss_joiners(self, reason: Text) -> None:
+        peers, answer = self._group.peers, refusal_answer(reason)
         joiners = [peer for peer in peers if peer.presence and peer.presence.requests]
         for peer in joiners:
             if (presence := peer.outgoing.value) is not None:
@@ -260,7 +310,8 @@ class LobbyHost:
         advertise = partial(self.driver.requests.advertisement, self._plan.name)
 
         async def serve_link(link: Link) -> None:
-            await group.peers.serve(link)
+            if self._leaves_for is None:
+                await group.peers.serve(link)
 
         listener = LinkListener(
             credentials_of(player.keys), group.id, lambda _: True, self.driver.counters, serve_link,
@@ -280,6 +331,7 @@ class LobbyHost:
             if is_advertised:
                 warn = group.notices.warn_of_discovery
                 nursery.start_soon(mdns.advertise_table, listen, advertise, warn)
+                nursery.start_soon(self.elsewhere.search)
             task_status.started()
 
     def internet_offer(self) -> InternetSettings:
@@ -323,10 +375,11 @@ class LobbyHost:
 
 async def host_table(
     group: OpenGroup, plan: NewTable, show: Show, stored: StoredLobby | None = None
-) -> Table | None:
+) -> Table | Invite | None:
     """Host a lobby until the game starts, and return the table, which is stored and current.
 
-    The result is None if the player closes the lobby. `stored` is this lobby before a restart.
+    The result is None if the player closes the lobby, and an invite if they leave it for another
+    place of the group. `stored` is this lobby before a restart.
 
     Raises:
         OperatorError: A setting is invalid, listening fails, or a file cannot be written.
@@ -349,7 +402,7 @@ async def host_table(
             await nursery.start(lobby.serve, address)
             table = await lobby.run()
             nursery.cancel_scope.cancel()
-    if table is not None and player.unattended is None:
+    if isinstance(table, Table) and player.unattended is None:
         describe_table(table.descriptor, notices)
     return table
 

@@ -409,6 +409,8 @@ class GuestServer(BaseServer):
                 if lobby.hall:
                     self._make_room_for_hall()
                 await trio.sleep(min(lobby.count * LOBBY_PAUSE_SECONDS, LARGE_STALE_SECONDS))
+            elif isinstance(stage, Joining):  # The host may have left its lobby for another.
+                self._app.set(AppState(stage="lobby"))
             await changed.wait()
 
     async def _serve_local_guests(self) -> None:

@@ -6,6 +6,7 @@ import msgspec
 
 from node.results.standings import PlayerStanding
 from node.texts import Wording
+from node.views.lobby import GroupPlace
 from node.web.state.lobby import LobbyState, NearbyTable
 from node.web.static_files import build_id
 
@@ -21,8 +22,8 @@ class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
         players: The number of players.
         winners: The names of those who took first place, once the game is decided.
         net: The chips that this player has won, or lost if negative.
-        can_resume: True if the game has not ended, this computer still has its table, and the
-            table has not removed this player.
+        can_resume: True if no counted or waiting result ends the game, this computer still has its
+            table, and the table has not removed this player.
         has_result: True if a result is stored.
         has_unsettled_roll: True if a roll is pending. Deleting the game then needs `force`.
         has_older_rules: True if the game was played before an update that changed the rules.
@@ -52,6 +53,8 @@ class HomeGroup(msgspec.Struct, frozen=True, kw_only=True):
         me: The index of this player in `people`, or -1.
         games: The games that this player has attended and not deleted, newest first.
         results_waiting: The number of results that count only once this player confirms them.
+        last_table: The id with which to return to a game that has just ended, or "". The other
+            computers may still be on its results, even if none of them is on this network.
     """
 
     id: str
@@ -60,6 +63,7 @@ class HomeGroup(msgspec.Struct, frozen=True, kw_only=True):
     me: int
     games: tuple[EarlierGame, ...]
     results_waiting: int
+    last_table: str = ""
 
 
 class AppState(msgspec.Struct, frozen=True, kw_only=True):
@@ -90,6 +94,8 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
         nearby: The tables on the local network and in Bluetooth range, in the stage `home`.
         nearby_problem: On Home, why the local network cannot be searched for tables, or "".
         groups: The player's groups, the last one played first, in the stage `home`.
+        group_places: On Home, where each group is now that has a computer on the local network, in
+            the order of `groups`. In the stages `joining` and `lobby`, the group's other place.
     """
 
     stage: Literal["home", "joining", "lobby", "table"] = "table"
@@ -113,3 +119,4 @@ class AppState(msgspec.Struct, frozen=True, kw_only=True):
     nearby: tuple[NearbyTable, ...] = ()
     nearby_problem: Wording = ""
     groups: tuple[HomeGroup, ...] = ()
+    group_places: tuple[GroupPlace, ...] = ()

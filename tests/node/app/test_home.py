@@ -1,5 +1,6 @@
 """Browser tests of the app's home screen and its New table form."""
 
+import json
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -11,6 +12,8 @@ from playwright.sync_api import Browser, Page, expect
 from node.results.result_store import ResultStore, Source
 from node.storage.config import DataDir
 from node.storage.keystore import Keys, load_keys
+from node.views.lobby import GroupPlace
+from node.web.state.app_state import AppState, EarlierGame, HomeGroup
 from tests.english import english
 from tests.node.processes import UNTIMED_RULES, new_data_dir
 from tests.node.results.summaries import result_of
@@ -18,7 +21,7 @@ from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App, roll_once, running_app
 from tests.node.web.conftest import Visit, context, play_one_roll
 from tests.node.web.pages import press
-from tests.node.web.staged_tables import FULL_TABLE, Open, send, show
+from tests.node.web.staged_tables import FULL_TABLE, Open, send, send_event, show
 
 __all__ = ["context", "show"]
 
@@ -206,6 +209,32 @@ def test_first_game_of_the_readme_is_a_practice_table_that_needs_no_key_and_can_
         state = app.call("app")
         assert (state["error"], state["practice"], state["groups"]) == (locked, False, [])
         assert not psutil.Process(app.process.pid).children()
+
+
+def test_home_leads_to_the_groups_place_and_resumes_only_its_last_game(show: Open) -> None:
+    game = EarlierGame(
+        id="1", name="Friday", date_ms=1, players=3, winners=(), net=0, can_resume=True,
+        has_result=True, has_unsettled_roll=False,
+    )  # fmt: skip
+    games = tuple(replace(game, id=str(number)) for number in range(4))
+    group = HomeGroup(id="g", name="Friday", me=-1, people=(), games=games, results_waiting=0)
+    state = AppState(stage="home", has_home=True, nickname="Ben", groups=(group,))
+    page = show(state)
+    resume = page.get_by_role("button", name="Resume Friday")
+    expect(page.locator(".group .list li")).to_have_count(2)
+    expect(resume).to_have_count(1)
+    place = GroupPlace(id="p", group="g", name="Friday", host="Anna", kind="results")
+    send_event(page, "app", replace(state, group_places=(place,)))
+    expect(page.locator("#next-game")).to_have_text("Back to the resultsFriday · With Anna")
+    expect(resume).to_have_count(0)
+    press(page, "Manage games")
+    expect(resume).to_have_count(4)
+    assert_accessible(page)
+    page.evaluate("() => { window.fetch = (url, { body }) => (window.sent = [url, body]); }")
+    page.locator("#next-game").click()
+    url, body = page.evaluate("window.sent")
+    assert url.endswith("app/join")
+    assert json.loads(body) == {"nickname": "Ben", "nearby": "p"}
 
 
 def test_home_counts_waiting_results(start_app: Callable[[str], App], visit: Visit) -> None:

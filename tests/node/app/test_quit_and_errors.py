@@ -105,7 +105,7 @@ def test_quit_asks_first_if_others_are_in_the_lobby_or_the_game(
         page.set_viewport_size({"width": width, "height": 800})
         assert links.evaluate_all("all => new Set(all.map(link => link.offsetTop)).size") == 1
     press(page, "Quit")
-    expect(page.get_by_role("alertdialog")).to_contain_text("Quit and close the table?")
+    expect(page.get_by_role("alertdialog")).to_contain_text("This lobby opens again")
     press(page, "Cancel")
     anna.start_game()
     page.locator("#open-players").click()

@@ -149,7 +149,7 @@ async def test_members_of_a_table_that_admits_nobody_find_each_other_unlisted(
             for player in players:
                 await player.control.submit([SetLocked(1)])
         await trio.sleep(2)
-        assert not await mdns.browse_tables()
+        assert [table.name for table in await mdns.browse_tables()] == ["", ""]
         await apply(CHANGES["all"], players)
         await hear_each_other(*players)
         found = await mdns.browse_tables()

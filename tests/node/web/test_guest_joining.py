@@ -130,7 +130,7 @@ def test_phone_sleeps_through_the_start_and_a_new_link_and_needs_no_tap(
     phone.goto(link)
     shows(phone, "You’re in, Gina.")
     anna.kill()
-    shows(phone, "Can’t find the table.")
+    shows(phone, "Can’t reach Anna’s lobby.")
 
 
 @contextmanager

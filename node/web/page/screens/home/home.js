@@ -48,11 +48,10 @@ const withName = (nickname, action) => (event) => {
   $("nickname").focus();
 };
 
-/** Return the player's last game, if it seems to be going on nearby. @param {App} app */
-function runningGame({ groups, nearby }) {
-  const last = groups[0]?.games[0];
-  const isNearby = nearby.some(({ table, started }) => started && table === last?.name);
-  return isNearby && last.can_resume ? last : null;
+/** Return the texts of the large button that leads to a place. @param {Api<"GroupPlace">} place */
+function placeTexts({ kind, name, host }) {
+  const person = t(kind === "lobby" ? "home.hostedBy" : "home.through", { name: host });
+  return [t(`home.place.${kind}`), [name, person].filter(Boolean).join(" · ")];
 }
 
 /** @param {App} app @param {string} nickname */
@@ -66,11 +65,11 @@ function welcome(app, nickname) {
     send("start", "practice", { nickname: name, name: t("home.practiceTable") }),
   );
   const [group] = app.groups;
-  const running = runningGame(app);
+  const [place] = app.group_places;
   const onsubmit = withName(nickname, (name) =>
-    running ? send("start", "resume", { id: running.id }) : openForm(name, group),
+    place ? send("start", "join", { nickname: name, nearby: place.id }) : openForm(name, group),
   );
-  const label = t(running ? "home.backToGame" : "home.nextGame.label");
+  const texts = place ? placeTexts(place) : group && [t("home.nextGame.label"), group.name];
   const newTable = { id: "open-form", type: "button", onclick: withName(nickname, openForm) };
   const field = { id: "nickname", value: nickname, autocomplete: "nickname", oninput };
   return h(
@@ -83,10 +82,10 @@ function welcome(app, nickname) {
       h("h1", t("home.headline")),
       h("p.lead", t("home.lead")),
       checkedField(t("home.name"), field, ownNameProblem(nickname)),
-      group && primaryButton([label, group.name], { id: "next-game" }),
+      texts && primaryButton(texts, { id: "next-game" }),
       h(
         "div.pair",
-        group
+        texts
           ? h("button.secondary", newTable, t("home.newTable"))
           : primaryButton([t("home.newTable")], { id: "open-form" }),
         h("button.secondary", { type: "button", onclick }, t("home.practice")),
@@ -163,27 +162,37 @@ function nearbyTables(app, nickname) {
 }
 
 /** @param {App} app @param {string} nickname */
-function groupList({ groups }, nickname) {
+function groupList({ groups, group_places: places }, nickname) {
+  /** @param {Api<"HomeGroup">} group */
+  const card = (group) =>
+    groupCard(
+      group,
+      places.find((place) => place.group === group.id),
+      nickname,
+    );
   return [
     h("h2.later", t("home.groups")),
-    groups.length
-      ? groups.map((group) => groupCard(group, nickname))
-      : h("p.note", t("home.noGames")),
+    groups.length ? groups.map(card) : h("p.note", t("home.noGames")),
     errorLine("games"),
   ];
 }
 
 /**
- * Return a group's people with their standings, its latest games, and its next game's button.
+ * Return a group's people with their standings, its latest games, and the button that leads to them.
  *
  * @param {Api<"HomeGroup">} group
+ * @param {Api<"GroupPlace"> | undefined} place
  * @param {string} nickname
  */
-function groupCard(group, nickname) {
+function groupCard(group, place, nickname) {
   const { id, name, people, games } = group;
   const isExpanded = state.expandedGroups.has(id);
-  const shown = games.filter((game, index) => isExpanded || game.can_resume || index < GAMES_SHOWN);
-  const rows = shown.map((game) => gameRow(game, isExpanded));
+  const shown = isExpanded ? games : games.slice(0, GAMES_SHOWN);
+  // The group has gone on from earlier games, and on the results it is done with the last one too.
+  const current = place?.kind === "results" ? null : games[0];
+  const rows = shown.map((game) =>
+    gameRow(game, game.can_resume && (isExpanded || game === current), isExpanded),
+  );
   const toggle = () => {
     if (!state.expandedGroups.delete(id)) state.expandedGroups.add(id);
     redraw();
@@ -198,10 +207,19 @@ function groupCard(group, nickname) {
       h("b.net", t("results.winCount", { count: wins })),
     );
   const nextGame = withName(nickname, (host) => openForm(host, group));
+  const join = withName(nickname, (own) =>
+    send("games", "join", { nickname: own, nearby: place?.id }),
+  );
+  const goBack = () => send("games", "resume", { id: group.last_table });
   return h(
     "div.group",
     { id: `group-${id}`, role: "group", "aria-label": name },
-    h("header", h("h3.hbox", name), rowButton("home.nextGame", name, nextGame)),
+    h(
+      "header",
+      h("h3.hbox", name),
+      place && rowButton("home.join", name, join),
+      place?.kind !== "lobby" && rowButton("home.nextGame", name, nextGame),
+    ),
     h("ul.people wrapping", { "aria-label": t("home.standings") }, people.map(person)),
     group.results_waiting > 0 &&
       h("p.note", t("home.resultsWaiting", { n: group.results_waiting })),
@@ -209,6 +227,9 @@ function groupCard(group, nickname) {
     h(
       "footer",
       h("button.all", { onclick: toggle }, isExpanded ? t("home.done") : t("home.allGames")),
+      !(isExpanded || place) &&
+        group.last_table &&
+        h("button.all", { onclick: goBack }, t("home.lastTable")),
       isExpanded &&
         h("button.all", { onclick: () => remove("group", group, games) }, t("home.deleteGroup")),
     ),
@@ -216,12 +237,13 @@ function groupCard(group, nickname) {
 }
 
 /**
- * Return a game's row. A phone has room for two buttons, so Delete takes the place of Resume.
+ * Return a game's row.
  *
  * @param {Api<"EarlierGame">} game
+ * @param {boolean} canResume
  * @param {boolean} canDelete
  */
-function gameRow(game, canDelete) {
+function gameRow(game, canResume, canDelete) {
   const { id, name, date_ms: dateMs, players, winners } = game;
   const resume = () => send("games", "resume", { id });
   return row(
@@ -235,9 +257,8 @@ function gameRow(game, canDelete) {
       game.has_older_rules && t("home.olderRules"),
     ],
     game.has_result && rowButton("home.results", name, () => openResult(id)),
-    canDelete
-      ? rowButton("home.delete", name, () => remove("game", game, [game]))
-      : game.can_resume && rowButton("home.resume", name, resume),
+    canResume && rowButton("home.resume", name, resume),
+    canDelete && rowButton("home.delete", name, () => remove("game", game, [game])),
   );
 }
 

@@ -4,6 +4,7 @@ import { chips, errorText, nodeText } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { nameProblem, parseAmount } from "../../lib/typed.js";
 import { request } from "../../net/api.js";
+import { elsewhereOffer } from "../../panels/elsewhere.js";
 import { ENGLISH, hasText, splitByLanguage, t } from "../../texts/catalog.js";
 import { captioned, checkedField, primaryButton, refusal } from "../../ui/controls.js";
 import { $, h } from "../../ui/dom.js";
@@ -173,6 +174,11 @@ function choosePreset(preset) {
   revealRules(isUnusual);
 }
 
+/** Join the group where it has been found since the form was opened. @param {string} nearby */
+async function joinPlace(nearby) {
+  if (await send("create", "join", { nickname: newTable.values.nickname, nearby })) closeForm();
+}
+
 /**
  * Return the form's screen, or null if it is closed.
  *
@@ -189,6 +195,7 @@ export function renderForm(app) {
     [true, ...captioned("newTable.reaches.internet")],
   ];
   const title = values.group ? t("newTable.nextTitle") : t("newTable.title");
+  const place = app.group_places.find(({ group }) => group === values.group);
   return h(
     "main.split",
     { id: "new-table" },
@@ -203,6 +210,7 @@ export function renderForm(app) {
       h(
         "div.scroll",
         h("h1", { id: "new-table-title", tabindex: "-1" }, title),
+        elsewhereOffer(place, joinPlace),
         textField("name", t("newTable.name"), nameProblem("table", values.name)),
         presetGroup(t("newTable.format"), true),
         h(

@@ -135,7 +135,8 @@ const isDeclined = () =>
  * @param {App} app
  */
 function renderLobby({ lobby, isOffline = false }) {
-  if (!lobby) return guestScreen("", greeting("connecting"));
+  if (!lobby)
+    return guestScreen("", greeting(joining.chain && !isOffline ? "hostMoved" : "connecting"));
   guest.usePlace(lobby);
   const isFreed =
     lobby.is_table && joining.namesake?.name === lobby.host && !joining.namesake.may_restore;
@@ -158,7 +159,7 @@ function renderLobby({ lobby, isOffline = false }) {
       below,
     );
   const you = nameToAsk();
-  if (isOffline) return screen("lost");
+  if (isOffline) return screen("lobbyLost");
   if (isDeclined()) return screen("declined");
   if (!you) return screen("form", form(termsLine(lobby)));
   if (joining.held) return screen("held", h("footer.wood", leaveButton()));

@@ -6,6 +6,7 @@ import { app } from "../../lib/store.js";
 import { isOwner } from "../../lib/viewer.js";
 import { post } from "../../panels/actions.js";
 import { agreementControls } from "../../panels/agreement.js";
+import { elsewhereOffer } from "../../panels/elsewhere.js";
 import { linkReach } from "../../panels/invite.js";
 import { languageButton } from "../../panels/language.js";
 import { noticeRow } from "../../panels/notices.js";
@@ -46,12 +47,24 @@ export function render({ app }) {
 function renderProgress({ progress, internet_notice: notice }) {
   const texts = [
     h("h1", nodeText(progress) || t("lobby.joining")),
+    isHostAway(progress) && h("p.lead", t("lobby.hostAway", progress.values)),
     notice && h("p.lead", nodeText(notice)),
   ];
   const cancel = h("button.secondary", { onclick: () => post("app/home") }, t("lobby.cancel"));
   const middle = [TOSSED_DICE, h("div", { role: "status" }, texts)];
-  return guestScreen("", middle, h("footer.wood", phonesOption(), cancel));
+  return guestScreen("", middle, h("footer.wood", otherPlace(), phonesOption(), cancel));
 }
+
+/**
+ * @param {App["progress"]} progress
+ * @returns {progress is Api<"Text">}
+ */
+const isHostAway = (progress) =>
+  typeof progress === "object" && progress.code === "progress_host_away";
+
+/** @param {string} [note] */
+const otherPlace = (note) =>
+  elsewhereOffer(app.group_places[0], (id) => post("app/join-group", { id }), note);
 
 /** Return a joining computer's choice to serve phones. A latecomer sees it while it waits. */
 function phonesOption() {
@@ -90,7 +103,12 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
       h(
         "div.scroll",
         { tabindex: 0 },
-        h("div.notices", { "aria-live": "polite" }, [...seatQuestions(lobby)].map(noticeRow)),
+        h(
+          "div.notices",
+          { "aria-live": "polite" },
+          otherPlace(t("lobby.closesYours")),
+          [...seatQuestions(lobby)].map(noticeRow),
+        ),
         arrivals(lobby, (player) => lobby.is_host && declineButton(lobby, player)),
         removedList(lobby.removed_names),
         requestList(lobby.requests),
