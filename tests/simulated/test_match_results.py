@@ -10,7 +10,7 @@ from netsim.runner.simulate import simulate
 from netsim.scenario.parse import parse_scenario
 from netsim.tiers.node.buttons import accept, agree
 from netsim.tiers.node.players import Player
-from node.app.home import _describe_group
+from node.app.home_groups import describe_groups
 from node.control.requests import GetView, Submit
 from node.errors import OperatorError
 from node.game.craps.bets import CrapsBet
@@ -48,7 +48,8 @@ def play(
                 assert computer.feed
                 if view.ended:
                     node = computer.feed.node
-                    (game,) = _describe_group(list_games(node.data_dir, node.results), node).games
+                    (group,) = describe_groups(list_games(node.data_dir, node.results), node, "")
+                    (game,) = group.games
                     seen[computer.index] = view, await node.reports.game_report(), game
                 elif view.offer:
                     await player._press(accept(view, view.offer))
