@@ -17,8 +17,9 @@ from consensus import encoding
 from consensus.crypto.signing import Domain, PublicKey, Verify, parse_envelope, verify_envelope
 from consensus.protocol.messages import Body, Header, block_hash
 from netsim.checkers import house_edge
+from netsim.checkers.applicants import JoinRequestLog
 from netsim.checkers.blocks import MoveHeader
-from netsim.checkers.dice_reference import dice_from_proof, tagged_hash
+from netsim.checkers.dice_reference import dice_from_proof
 from netsim.checkers.game_reference import Resolution
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.lifecycle import LifecycleChecker
@@ -82,8 +83,10 @@ class AccountingChecker:
         self.identities = list(identities)
         self.chips = list(stacks) or [params.buy_in] * len(identities)
         self.bought_in = list(self.chips)
+        self.handed_over: dict[int, int] = {}
+        """The chips that each restored seat took along, by the old member's slot."""
         self.rebuys = [0] * len(identities)
-        self._applicants: dict[bytes, tuple[bytes, int]] = {}  # identity, is guest
+        self._requests = JoinRequestLog()
         self.seqs = [0] * len(identities)
         self._rate_limit = RateLimitChecker(params.kb_per_minute, self.guests)
         self.bank = params.bank
@@ -114,7 +117,8 @@ class AccountingChecker:
         return Position(
             game=self._game, hand=self._hand, played_ms=self._played_ms, bank=self.bank,
             chips=tuple(self.chips), bought_in=tuple(self.bought_in), rebuys=tuple(self.rebuys),
-            seqs=tuple(self.seqs), is_paused=self._pauses.is_paused(),
+            handed_over=dict(self.handed_over), seqs=tuple(self.seqs),
+            is_paused=self._pauses.is_paused(),
             sessions={slot: session.copy() for slot, session in self._sessions.items()},
         )  # fmt: skip
 
@@ -149,7 +153,7 @@ class AccountingChecker:
     def _move(self, move: MoveHeader, validators: Sequence[int]) -> None:
         """Go on at a new table, which has its own validators and dice (PROTOCOL 15.6)."""
         self.chain_id, self._params, self._has_just_moved = move.chain_id, move.params, True
-        self._secrets_left, self._used_secret_ids, self._applicants = {}, {}, {}
+        self._secrets_left, self._used_secret_ids, self._requests = {}, {}, JoinRequestLog()
         barred = [slot for slot, key in enumerate(self.identities) if self._is_barred(key)]
         self.lifecycle.on_move(validators, barred)
         for slot in barred:
@@ -381,7 +385,7 @@ class AccountingChecker:
     def _check_conservation(self) -> None:
         bets = (bet for session in self._sessions.values() for _, _, bet in session.bets())
         layout = sum(bet.stake + bet.vig for bet in bets)
-        minted = self._params.bank + sum(self.bought_in)
+        minted = self._params.bank + sum(self.bought_in) - sum(self.handed_over.values())
         if min(self.chips) < 0 or self.bank < 0:
             raise InvariantViolationError(
                 f"conservation: negative balance at height {self.height}: stacks "
@@ -482,6 +486,7 @@ class AccountingChecker:
         and one in which every player has the least of these.
         """
         pending = [slot for slot, session in self._sessions.items() if session.closed_at]
+        paid = [chips - self.handed_over.get(n, 0) for n, chips in enumerate(self.bought_in)]
         cases = []
         for rolls in product(self._distinct_rolls, repeat=len(pending)):
             settled = copy(self)
@@ -489,7 +494,7 @@ class AccountingChecker:
             settled.chips, settled._sessions = list(self.chips), sessions  # noqa: SLF001
             for slot, dice in zip(pending, rolls, strict=True):
                 settled._apply_dice(slot, dice)  # noqa: SLF001
-            cases.append(tuple(map(sub, settled._closing_stacks(), self.bought_in, strict=False)))  # noqa: SLF001
+            cases.append(tuple(map(sub, settled._closing_stacks(), paid, strict=False)))  # noqa: SLF001
         return [*cases, tuple(map(min, zip(*cases, strict=True)))]
 
     def _has_pending_roll(self) -> bool:
@@ -604,7 +609,7 @@ class AccountingChecker:
 
     def _apply_membership(self, player: int, operation: Sequence[Any], removed: int | None) -> None:
         if operation[0] == Tag.ADMIT:
-            self._approve(player, operation[1], operation[2])
+            self._approve(player, *operation[1:4])
         elif operation[0] == Tag.SET_LOCKED and operation[1]:
             self.tally.locks += 1
         if removed is not None:
@@ -758,31 +763,22 @@ class AccountingChecker:
         self.bought_in[player] += chips
         self.tally.rebuys += 1
 
-    def _approve(self, player: int, join: bytes, stack: int) -> None:
+    def _approve(self, player: int, join: bytes, stack: int, replaces: Sequence[int]) -> None:
         """Count validator `player`'s approval of a request to join the table.
 
         Once enough have approved, add the new player to the ledger with `stack` chips. `join` is
-        the signed request or its id.
+        the signed request or its id. A player who `replaces` a guest gets that seat instead.
         """
-        request_id = join
-        if len(join) != 32:
-            member, is_guest, _proof = _decode(parse_envelope(join).payload)
-            identity, *keys, nickname, _binding = member
-            fields = identity, nickname, *keys, is_guest
-            request_id = tagged_hash(b"join-request", encoding.encode(fields))
-            self._applicants[request_id] = identity, is_guest
-        if request_id not in self._applicants:
-            raise InvariantViolationError(f"validity: player {player} approved an unknown request")
+        request_id, identity, is_guest = self._requests.read(player, join)
         if not self._params.join_rule:
             raise InvariantViolationError(
                 "validity: a table without late arrivals took an approval"
             )
-        identity, is_guest = self._applicants[request_id]
         if self._is_barred(identity):
             raise InvariantViolationError(f"validity: player {player} approved a barred key")
-        is_agreed = self.lifecycle.admits(player, request_id, stack, is_guest=bool(is_guest))
+        is_agreed = self.lifecycle.admits(player, request_id, stack, replaces, is_guest=is_guest)
         needs_one = is_guest and stack == self._params.buy_in and self._params.join_rule == 2
-        if not (is_agreed or needs_one):
+        if not (is_agreed or (needs_one and not replaces)):
             return
         if is_guest:
             self.guests.append(len(self.identities))
@@ -791,6 +787,19 @@ class AccountingChecker:
         self.bought_in.append(stack)
         self.rebuys.append(0)
         self.seqs.append(0)
+        for old in replaces:
+            self._restore_seat(old, len(self.identities) - 1)
+
+    def _restore_seat(self, old: int, new: int) -> None:
+        """Give a guest's stack, bets and dice to a new member, without minting (PROTOCOL 13.3)."""
+        self.bought_in[new] = self.handed_over[old] = self.chips_of(old)
+        self.chips[new], self.chips[old], self.rebuys[new] = self.chips[old], 0, self.rebuys[old]
+        for session in (each for each in self._sessions.values() if old in each.seats):
+            if session.closed_at and (session.seats[old] or old not in session.departed):
+                raise InvariantViolationError(
+                    f"late-bet: the seat of player {old} moved after betting closed"
+                )
+            session.hand_over(old, new, self._time_ms)
 
     # Dice.
 

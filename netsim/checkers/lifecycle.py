@@ -36,7 +36,8 @@ class LifecycleChecker:
         self._validators: Sequence[int] = range(founders)
         self._epoch = 0
         self._approvals: dict[tuple[int, ...], dict[int, int]] = {}  # motion -> approver -> time
-        self._admissions: dict[tuple[bytes, int], list[int]] = {}  # (request, stack) -> approvers
+        # (request, stack, the slot that it replaces) -> approvers
+        self._admissions: dict[tuple[bytes, int, tuple[int, ...]], list[int]] = {}
         self._removed: dict[int, None] = {}
         self._without_vote: dict[int, None] = {}
         self._is_locked = self.must_end = False
@@ -81,12 +82,12 @@ class LifecycleChecker:
             raise InvariantViolationError(f"lifecycle: the removed player {player} acted")
         if tag in VALIDATOR_OPERATIONS and player not in self._validators:
             raise InvariantViolationError(f"lifecycle: follower {player} made operation {tag}")
-        if tag == Tag.ADMIT and self._is_locked:
+        if tag == Tag.ADMIT and self._is_locked and not operation[3]:
             raise InvariantViolationError("lifecycle: a locked table accepted an approval")
         if tag == Tag.SET_LOCKED:
             self._is_locked = bool(operation[1])
             if self._is_locked:
-                self._admissions.clear()
+                self._admissions = {key: each for key, each in self._admissions.items() if key[2]}
         elif tag == Tag.SET_VOTE and operation[1]:
             self._without_vote.pop(player, None)
         elif tag == Tag.SET_VOTE:
@@ -98,13 +99,23 @@ class LifecycleChecker:
             self.must_end = True
         return None
 
-    def admits(self, player: int, request_id: bytes, stack: int, *, is_guest: bool) -> bool:
-        """Count an approval of a join request. Return True if that admits the applicant."""
-        approvers = self._admissions.setdefault((request_id, stack), [])
+    def admits(
+        self, player: int, request_id: bytes, stack: int, replaces: Sequence[int], *, is_guest: bool
+    ) -> bool:
+        """Count an approval of a join request. Return True if that admits the applicant.
+
+        The guest whom the applicant `replaces`, if any, is then removed.
+        """
+        if any(not is_guest or old not in self._guests or old in self._removed for old in replaces):
+            raise InvariantViolationError(f"lifecycle: the seat of {replaces} cannot be restored")
+        key = request_id, 0 if replaces else stack, tuple(replaces)
+        approvers = self._admissions.setdefault(key, [])
         if player not in approvers:
             approvers.append(player)
         count = sum(slot not in self._removed for slot in approvers)
-        return self._is_enough(count, needs_quorum=not is_guest)
+        if is_enough := self._is_enough(count, needs_quorum=not is_guest):
+            self._removed |= dict.fromkeys(replaces)
+        return is_enough
 
     def _passes(self, player: int, motion: tuple[int, ...], time_ms: int) -> bool:
         approvals = self._approvals.setdefault(motion, {})

@@ -15,6 +15,7 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
         game: The reference model, with the limits of `hand`.
         hand: The number of a match's hand, from 1. After the last hand, it is one more.
         played_ms: The playing time, in a game with a time limit.
+        handed_over: The chips that each restored seat took along, by the old member's slot.
         sessions: The last session in each slot, even if it has finished.
     """
 
@@ -24,6 +25,7 @@ class Position(msgspec.Struct, frozen=True, kw_only=True):
     bank: int
     chips: Sequence[int]
     bought_in: Sequence[int]
+    handed_over: Mapping[int, int]
     rebuys: Sequence[int]
     seqs: Sequence[int]
     sessions: Mapping[int, SessionModel]

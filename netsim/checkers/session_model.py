@@ -78,6 +78,21 @@ class SessionModel:
             other.seats[player] = {key: replace(bet) for key, bet in bets.items()}
         return other
 
+    def hand_over(self, old: int, new: int, time_ms: int) -> None:
+        """Give the seat of `old` to the member `new`, which counts as activity (PROTOCOL 13.3)."""
+
+        def renamed[T](by_player: dict[int, T]) -> dict[int, T]:
+            return {new if player == old else player: value for player, value in by_player.items()}
+
+        self.seats, self.departed = renamed(self.seats), renamed(self.departed)
+        self.ready, self.stays_ready = renamed(self.ready), renamed(self.stays_ready)
+        self.eligible, self.last_ms = renamed(self.eligible), renamed(self.last_ms | {old: time_ms})
+        for absent in self.sitting_out, self.idle, self.could_roll:
+            absent.pop(old, None)
+        self.holder = (new,) if old in self.holder else self.holder
+        self.shooter = (new,) if old in self.shooter else self.shooter
+        self.caller = new if self.caller == old else self.caller
+
     def bets(self) -> list[tuple[int, Key, BetModel]]:
         """Return each open bet, with its player and its key."""
         return [(player, *entry) for player, bets in self.seats.items() for entry in bets.items()]

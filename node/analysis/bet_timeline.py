@@ -235,7 +235,7 @@ class _BetTimeline:
     def _describe_roll(self, tracker: BetTracker, roll: ProvedRoll, replica: Replica) -> None:
         self.delays.on_roll()
         dice = " ".join(map(str, roll.result.dice))
-        if tracker.row_of(roll.result) is None:
+        if tracker.row_of(roll.result, roll.proved) is None:
             change = _board_change_text(roll.result, roll.proved)
             self._add_line(f"rolled {dice}{change}, which did not affect the bet")
         else:
@@ -254,7 +254,7 @@ class _BetTimeline:
             outcome = f"the bet's {row.returned:,} chips were returned"
         else:
             outcome = f"the bet moved to {rules.bet_name(BetKey(row.new_kind, row.new_number))}"
-        stack = f"{replica.final.game.accounts[self.player].chips:,} after block {tracker.height}"
+        stack = f"{replica.final.game.accounts[row.player].chips:,} after block {tracker.height}"
         if row.returned:
             return f"{outcome}; {row.returned:,} chips went to the player's stack, which is {stack}"
         return f"{outcome}; the player's stack is {stack}"

@@ -4,12 +4,13 @@ Node-local data, such as connections and rate limits, is kept elsewhere. The vie
 """
 
 import struct
-from typing import NamedTuple
+from typing import Annotated, NamedTuple
 
 import msgspec
 
 from consensus.encoding import INT_MAX, DecodeError, Uint, decode_as, encode_values
-from node.game.params import Chips, GameParams
+from node.game.params import CHIPS_MAX, Chips, GameParams
+from node.game.versions import NEWEST_RULES, SEAT_MOVES_RULES
 
 HISTORY_ROLLS = 16
 """The number of rolls in an account's history: enough for the UI, and small in a Merkle leaf."""
@@ -25,6 +26,9 @@ timestamps advance. A player may use a whole minute's allowance at once.
 """
 _ENTRY = struct.Struct(">QQQQ")
 _OLDER_HISTORY_BYTES = (HISTORY_ROLLS - 1) * _ENTRY.size
+_HandedOver = Annotated[int, msgspec.Meta(ge=1, le=CHIPS_MAX)]
+_CLOSED_LEAF_START = b"\x8b"
+"""The CBOR head of an array with eleven items, of which the last is `Account.handed_over`."""
 
 
 class RollHistoryEntry(NamedTuple):
@@ -62,8 +66,13 @@ class Account(msgspec.Struct, gc=False):
     They are kept as bytes, because an account is encoded more often than its history is read.
     """
     bought_in: int = 0
-    """The chips minted for this player: the opening stack and all rebuys."""
+    """The chips that this player was given: the opening stack and all rebuys."""
     rebuys: int = 0
+    handed_over: int = 0
+    """The stack and bets that went to a new member when this guest's seat was restored.
+
+    They are that member's opening stack. The leaf omits this field while it is 0.
+    """
     reserved: int = 0
     """The chips of the bank that the player's bets reserve, in all sessions (R29).
 
@@ -72,7 +81,7 @@ class Account(msgspec.Struct, gc=False):
 
     def leaf(self) -> bytes:
         """Encode the account as its leaf in the accounts Merkle tree."""
-        return encode_values(msgspec.structs.astuple(self)[:-1])
+        return encode_values(msgspec.structs.astuple(self)[: -1 if self.handed_over else -2])
 
     @property
     def free_ms(self) -> int:
@@ -101,11 +110,19 @@ def action_cost_ms(size_bytes: int, operations: int, params: GameParams) -> int:
     return cost_bytes * 60 // params.kb_per_minute
 
 
-def parse_account(leaf: bytes) -> Account:
+def parse_account(leaf: bytes, rules_version: int = NEWEST_RULES) -> Account:
     """Decode an account from its Merkle leaf; raises `DecodeError`."""
-    account = Account(
-        *decode_as(leaf, tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, bytes, Chips, Uint])
-    )
+    if rules_version >= SEAT_MOVES_RULES and leaf.startswith(_CLOSED_LEAF_START):
+        account = Account(
+            *decode_as(
+                leaf,
+                tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, bytes, Chips, Uint, _HandedOver],
+            )
+        )
+    else:
+        account = Account(
+            *decode_as(leaf, tuple[Chips, Uint, Uint, Uint, Uint, Uint, Uint, bytes, Chips, Uint])
+        )
     if len(account.history) % _ENTRY.size or len(account.history) > HISTORY_ROLLS * _ENTRY.size:
         raise DecodeError(f"a roll history has {len(account.history)} bytes")
     return account

@@ -443,6 +443,23 @@ class GameSession(msgspec.Struct, gc=False):
         self.players |= 1 << seat.player
         self._stale[index] = seat.last_ms
 
+    def hand_over(self, old: int, new: int, time_ms: int) -> None:
+        """Give the seat of player `old` to player `new`, with its bets and any dice.
+
+        That counts as activity, or else the time without a phone could cost the seat at once.
+        """
+        index = self.seat_of[new] = self.seat_of.pop(old)
+        self.players ^= 1 << old | 1 << new
+        seat = self.writable_seat(index)
+        seat.player, seat.earlier = new, (*seat.earlier, old)
+        seat.sitting_out, seat.last_ms = False, time_ms
+
+    def holder_of(self, player: int) -> int:
+        """Return the player to whom the seat of `player` has been handed over, or else `player`."""
+        if player in self.seat_of:
+            return player
+        return next((s.player for s in self.seats if s and player in s.earlier), player)
+
     def restore_seats(self, seats: Sequence[Seat | None]) -> None:
         """Give a session without seats these decoded ones, and add their bets to its totals."""
         self.seats = [None] * len(seats)
@@ -884,7 +901,7 @@ def parse_session(
     values: dict[str, Any] = asdict(fields) | flags | {"phase": Phase(fields.phase)}
     del values["seats_root"]
     session = GameSession(played, **values, tree=MerkleTree(seats))
-    parsed = [*map(parse_seat, seats)]
+    parsed = [parse_seat(seat, params.rules_version) for seat in seats]
     taken = [seat for seat in parsed if seat is not None]
     if len({seat.player for seat in taken if seat.player < PLAYERS_MAX}) < len(taken):
         raise DecodeError(f"a player in session {fields.serial} has no account, or two seats")

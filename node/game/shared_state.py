@@ -145,6 +145,15 @@ class SharedState(msgspec.Struct, eq=False):
         """Return a player's stack plus their bets in all sessions, with vig, at face value."""
         return self.accounts[player].chips + self.chips_at_stake(player)
 
+    def net_of(self, player: int) -> int:
+        """Return the chips that one member has won, with open bets at face value."""
+        account = self.accounts[player]
+        return self.chips_of(player) + account.handed_over - account.bought_in
+
+    def _count_minted(self) -> int:
+        """Add up the initial bank and all buy-ins, except the chips of restored seats."""
+        return self.params.bank + sum(each.bought_in - each.handed_over for each in self.accounts)
+
     def chips_at_stake(self, player: int) -> int:
         """Return the total of a player's bets in all sessions, including vig."""
         chips = 0
@@ -410,7 +419,8 @@ class SharedState(msgspec.Struct, eq=False):
         )
         treasury = TreasuryManager(bank, minted, params.reserve_bp, vig=vig, rake=rake)
         rules = _valid_games(params, games)
-        state = cls(params, rules, [parse_account(leaf) for leaf in leaves.accounts], treasury)
+        accounts = [parse_account(leaf, params.rules_version) for leaf in leaves.accounts]
+        state = cls(params, rules, accounts, treasury)
         state.height, state.time_ms, state.pause, state.clock = height, time_ms, pause, clock
         state._touched_accounts = dict.fromkeys(range(len(state.accounts)))
         for slot, (leaf, seats) in enumerate(leaves.sessions):
@@ -429,7 +439,7 @@ class SharedState(msgspec.Struct, eq=False):
             raise DecodeError(
                 f"{stacks} + {treasury.layout} + {bank} chips do not add up to {minted}"
             )
-        if params.bank + sum(account.bought_in for account in state.accounts) != minted:
+        if state._count_minted() != minted:
             raise DecodeError(f"the initial bank and the buy-ins do not add up to {minted}")
         return state
 

@@ -16,6 +16,7 @@ from consensus.encoding import Record
 from node.game import operations as op
 from node.game.params import CHIPS_MAX, REBUYS_MAX
 from node.game.pause import HEARTBEAT_LATE_MS_MAX, HEARTBEAT_MS, TICK_LATE_MS_MAX
+from node.game.players import Account
 from node.game.receipts import (
     DONE,
     RULES_FAILED,
@@ -120,7 +121,7 @@ class GameState(SharedState):
         stacks = sum(account.chips for account in self.accounts)
         layouts = sum(session.layout for session in self.sessions if session)
         prizes = sum(session.prizes for session in self.sessions if session)
-        minted = self.params.bank + sum(account.bought_in for account in self.accounts)
+        minted = self._count_minted()
         assert minted == self.minted, f"{self.minted} chips were minted, but {minted} bought in"
         self.treasury.check(stacks, layouts, prizes)
         assert self.is_solvent(), (
@@ -239,6 +240,31 @@ class GameState(SharedState):
         return any(
             self._seat_for_change(player, slot) in (_NO_MORE_BETS, _OWN_ROLL) for slot in slots
         )
+
+    def hand_over(self, old: int) -> int | None:
+        """Move a player's stack, seats and bets to a new account, and return its number.
+
+        The caller has checked `has_room`. No chip is minted, and the old account keeps its result.
+        While a roll is pending for one of the seats, nothing changes and the result is None,
+        because the roll must pay the players who had the bets when betting closed.
+        """
+        held = [slot for slot, each in enumerate(self.sessions) if each and old in each.seat_of]
+        if any(self.session_in(slot).phase == Phase.CLOSED for slot in held):
+            return None
+        chips, new = self.chips_of(old), len(self.accounts)
+        closed = self._writable_account(old)
+        self.accounts.append(
+            Account(
+                closed.chips, open_bets=closed.open_bets, bought_in=chips, rebuys=closed.rebuys,
+                reserved=closed.reserved,
+            )
+        )  # fmt: skip
+        self._touched_accounts[new] = None
+        closed.chips = closed.open_bets = closed.reserved = 0
+        closed.handed_over += chips
+        for slot in held:
+            self._writable_session(slot).hand_over(old, new, self.time_ms)
+        return new
 
     def evict(self, player: int) -> None:
         """Remove a player from their seat in every session, as the operation `Leave` would (R30).

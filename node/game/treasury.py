@@ -3,6 +3,7 @@
 Ledger. Chips only move between stacks, layouts and the bank, in double entry. They are minted only
 for the bank and for buy-ins, which are opening stacks and rebuys. Every block asserts that
 stacks + layouts + bank = minted = the table's initial bank + all buy-ins.
+A restored seat's chips only change accounts (see `Account.handed_over`).
 Vig and rake go to the bank, and their totals are also tracked separately.
 
 Reserve. A session's worst case is the most that any one outcome would cost the bank, and at least

@@ -85,7 +85,8 @@ def _statistics_at(
             return counters, rolls  # The usual case. Executing blocks again would delay the move.
         journal = without_secrets(store.load())
         replica = Replica(replica_setup(table, keys), journal, store.block)
-        counters, rolls = load_statistics(table_dir.root, store, table, replica.pop_replayed())
+        replayed, members = replica.pop_replayed(), replica.final.membership.members
+        counters, rolls = load_statistics(table_dir.root, store, table, replayed, members)
     final = replica.final
     # If the game has moved twice, the table in between may have thrown a pending roll.
     if origin.chain_id == checkpoint.chain_id and final.closed and final.height < origin.height:
@@ -113,7 +114,7 @@ def _settle_as_notarized(
 
 def _add_settled(counters: RuntimeCounters, rolls: list[RollResult], settled: ChainState) -> None:
     counters.count_result(settled.result)
-    counters.history.add(settled.result, settled.game)
+    counters.history.add(settled.result, settled.game, settled.membership.members)
     rolls.extend(settled.result.rolls)
 
 

@@ -94,7 +94,7 @@ class BetTracker:
         """
         if proved.slot != self._slot or proved.session is None:
             return None
-        index = proved.session.seat_of.get(self._player)
+        index = proved.session.seat_of.get(self.holder_in(proved))
         seat = None if index is None else proved.session.seats[index]
         bet = None if seat is None else seat.bets.get(self._key)
         return (
@@ -102,6 +102,10 @@ class BetTracker:
             if bet is not None and bet.id <= self._unchanged_since < ordinal(proved.height + 1)
             else None
         )
+
+    def holder_in(self, proved: ProvedSession) -> int:
+        """Return the member who has the bettor's seat in `proved`, which may have been restored."""
+        return self._player if proved.session is None else proved.session.holder_of(self._player)
 
     def apply_roll(self, roll: ProvedRoll) -> None:
         """Apply the next roll of a proof to the bet.
@@ -118,16 +122,19 @@ class BetTracker:
         if self._last_roll_had_no_effect:
             raise RefutedError(f"the roll before roll {roll.result.number} did not affect the bet")
         self._require_on_layout(roll.proved)
-        row = self.row_of(roll.result)
+        row = self.row_of(roll.result, roll.proved)
         self._last_roll_had_no_effect = row is None
         if row is not None:
             self.rows.append(row)
             self._key = BetKey(row.new_kind, row.new_number)
         self._unchanged_since, self.height = ordinal(roll.height), roll.height
 
-    def row_of(self, result: RollResult) -> BetResult | None:
-        """Return the bet's entry in a roll result, or None if the roll did not affect it."""
-        row_key = (self._player, *self._key)
+    def row_of(self, result: RollResult, closed: ProvedSession) -> BetResult | None:
+        """Return the bet's entry in a roll result, or None if the roll did not affect it.
+
+        `closed` is the session's state while that roll was pending.
+        """
+        row_key = (self.holder_in(closed), *self._key)
         return next(
             (row for row in result.bets if (row.player, row.kind, row.number) == row_key), None
         )

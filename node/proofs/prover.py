@@ -106,8 +106,8 @@ class Prover:
             is_gone = tracker.find(ProvedSession.of(step.state, slot)) is None
             if step is previous or (is_gone and step.before.height > previous.state.height):
                 raise self._skipped(f"the end of bet {bet_id.text}", previous.state.height + 1)
-            for result in step.state.result.rolls:
-                if result.session == slot and (tracker.row_of(result) or is_gone):
+            for result in (each for each in step.state.result.rolls if each.session == slot):
+                if tracker.row_of(result, ProvedSession.of(step.before, slot)) or is_gone:
                     closed = ProvedSession.of(self._closed_state(step, slot), slot)
                     tracker.apply_roll(
                         ProvedRoll(height=step.state.height, result=result, proved=closed)

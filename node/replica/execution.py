@@ -25,6 +25,7 @@ from node.game.operations import CreateSession, Finish, Roll, Tick
 from node.game.params import OPENING_STACK_MAX, JoinRule
 from node.game.receipts import DONE, BlockResult, Receipt, ReceiptCode, RollResult
 from node.game.session import CROWD_MS_MAX, SHORT_WINDOW_MS, GameSession, Phase
+from node.game.versions import SEAT_MOVES_RULES
 from node.replica.batch_wait import BatchWait
 from node.replica.block_space import BlockSpace, RateLimit, is_full, rotation, select_actions
 from node.replica.inclusion import InclusionList
@@ -654,23 +655,34 @@ class _Transition:
         if refusal := self.membership.validate_applicant(applicant):
             return refusal
         (old,) = applicant.replaces
-        stack = self.game.chips_of(old)
-        if not self.game.has_room(stack):
+        is_moved = self.membership.rules_version >= SEAT_MOVES_RULES
+        if not self.game.has_room(0 if is_moved else self.game.chips_of(old)):
             return Receipt(ReceiptCode.TABLE_FULL, (len(self.game.accounts),))
         membership = self.membership.fork()
         slot = membership.approve(player, applicant)
         if isinstance(slot, Receipt):
             self.membership = membership
             return slot
-        if self.game.awaits_dice(old):
+        admitted = self.game.hand_over(old) if is_moved else self._buy_in_again(old)
+        if admitted is None:
             return Receipt(ReceiptCode.DICE_ARE_OUT)
-        self.membership = membership
-        self.game.evict(old)
-        admitted = self.game.admit(stack)
         assert admitted == slot, f"account {admitted} was created for member {slot}"
-        # A new key must not renew the limit on rebuys. `admit` created this account in this block.
-        self.game.accounts[slot].rebuys = self.game.accounts[old].rebuys
+        self.membership = membership
         return DONE
+
+    def _buy_in_again(self, old: int) -> int | None:
+        """Restore a seat under rules version 19: unseat `old`, and mint as many chips as they have.
+
+        Returns the new account's number, or None if a roll keeps `old` from leaving.
+        """
+        game = self.game
+        if game.awaits_dice(old):
+            return None
+        game.evict(old)
+        admitted = game.admit(game.chips_of(old))
+        # A new key must not renew the limit on rebuys. `admit` created this account in this block.
+        game.accounts[-1].rebuys = game.accounts[old].rebuys
+        return admitted
 
     def _carried_sessions(self) -> tuple[int, ...]:
         """Return the sessions whose betting an earlier table closed, and that have no roll yet."""

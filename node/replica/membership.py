@@ -31,7 +31,7 @@ from consensus.protocol.validators import Validators, faults_tolerated, quorum
 from node.game.options import Bit
 from node.game.params import GUESTS_MAX, PLAYERS_MAX, Chips, GameParams, JoinRule
 from node.game.receipts import DONE, Receipt, ReceiptCode
-from node.game.versions import NEWEST_RULES
+from node.game.versions import NEWEST_RULES, SEAT_MOVES_RULES
 from node.replica.genesis import Descriptor, Join, MemberKeys
 from node.replica.guest_budget import PARTY_GUESTS_MAX
 from node.replica.key_binding import BoundKeys, are_keys_proven
@@ -127,8 +127,8 @@ class Admit(Record, frozen=True, tag=20):
     Approvals add up only if they name the same stack.
 
     `replaces` names a guest whose seat a new guest key takes over. That works even at a locked
-    table. The old key is removed as by `Remove`. `stack` is then ignored: the new key buys in for
-    as many chips as the old key has. Nothing is transferred, so the old key's result is unchanged.
+    table. The old key is removed, and `stack` is ignored. The new key must have the same name, and
+    gets the stack, the bets and the dice. The old key's result is unchanged (PROTOCOL 13.3).
 
     With `removals`, the approval counts only if the table has removed exactly that many guests. A
     node that is behind could otherwise honor an invite that a removal has ended.
@@ -789,6 +789,10 @@ class Membership(msgspec.Struct, eq=False):
                 return Receipt(ReceiptCode.NO_SUCH_PLAYER, (old,))
             if not (applicant.guest and self.members[old].guest):
                 return Receipt(ReceiptCode.NOT_A_GUEST)
+            # Standings go by the name, and the approving players are shown nothing else.
+            is_namesake = self.slot_named(applicant.nickname) == old
+            if self.rules_version >= SEAT_MOVES_RULES and not is_namesake:
+                return Receipt(ReceiptCode.JOIN_INVALID)
         if (
             self.slot_named(applicant.nickname) not in (None, *applicant.replaces)
             or slot is not None

@@ -13,6 +13,7 @@ false about the state, or "".
 """
 
 from collections.abc import Iterator, Sequence
+from itertools import pairwise
 
 from msgspec.structs import replace
 
@@ -141,6 +142,7 @@ def _problems_of(state: ChainState) -> Iterator[str]:
     yield from _approval_problems(state.membership, state.time_ms, verify)
     yield from _beacon_problems(state.beacon, state.height)
     yield from _game_problems(state.game)
+    yield from _restored_seat_problems(state.game, state.membership.members)
 
 
 def _membership_problems(state: ChainState) -> Iterator[str]:
@@ -299,6 +301,22 @@ def _account_problems(game: GameState, sessions: Sequence[GameSession]) -> Itera
             yield f"member {slot} must wait longer to act than the rate limit allows"
         if account.seq > game.height * ACTIONS_AHEAD_MAX or account.open_bets != bets[slot]:
             yield f"member {slot} has a false count of actions or bets"
+
+
+def _restored_seat_problems(game: GameState, members: Sequence[Member]) -> Iterator[str]:
+    """Yield what would let a forged move of a seat overflow a result, or mislead a proof."""
+    seats = [seat for session in game.sessions if session for seat in session.seats if seat]
+    seated = {seat.player for seat in seats}
+    for slot, (member, account) in enumerate(zip(members, game.accounts, strict=True)):
+        is_closed = member.is_removed_guest and not account.chips and slot not in seated
+        if account.bought_in > game.minted or (account.handed_over and not is_closed):
+            yield f"member {slot} cannot have received or handed over its chips"
+    for seat in seats:
+        holders = *seat.earlier, seat.player
+        if not _are_members(holders, members) or any(
+            members[new].replaces != (old,) for old, new in pairwise(holders)
+        ):
+            yield f"member {seat.player} has a seat that was not restored to it"
 
 
 def check_descent(state: ChainState, known: ChainState) -> str:

@@ -191,7 +191,10 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
     """Return the result of the table that `descriptor` created, at the final block of `state`."""
     game, membership = state.game, state.membership
     members, closing = membership.members, cash_out(game)
-    colors = _colors(descriptor, state, closing.stacks)
+    # A restored seat's old key closes with the chips that are the new key's buy-in.
+    pairs = zip(closing.stacks, game.accounts, strict=True)
+    stacks = [stack + account.handed_over for stack, account in pairs]
+    colors = _colors(descriptor, state, stacks)
     return Summary(
         group=descriptor.group,
         chain_id=chain_id_of(descriptor),
@@ -217,7 +220,7 @@ def summarize(descriptor: Descriptor, state: ChainState) -> Summary:
                 color,
             )
             for member, account, stack, color in zip(
-                members, game.accounts, closing.stacks, colors, strict=True
+                members, game.accounts, stacks, colors, strict=True
             )
         ),
         continues=descriptor.continues,

@@ -646,7 +646,7 @@ class ProtocolRuntime:
             keep_rolls(self.rolls, executed.result.rolls)
         final = self.replica.final
         game = final.game if final.height == executed.height else None
-        self.counters.history.add(executed.result, game)
+        self.counters.history.add(executed.result, game, final.membership.members)
         self.sync_members()
         if game is not None:  # Later blocks of this step could still have the guests' results.
             self._guest_actions.refuse_removed(final.membership)

@@ -20,6 +20,7 @@ from consensus.protocol.effects import RollLogged
 from node.errors import OperatorError
 from node.game.receipts import BlockResult, RollResult
 from node.game.rules import GameRules, derive_roll
+from node.replica.membership import Member
 from node.runtime.runtime import ProtocolRuntime
 from node.runtime.statistics import (
     FORMAT_VERSION,
@@ -45,13 +46,18 @@ SAVE_INTERVAL_SECONDS = 20
 
 
 def load_statistics(
-    data_dir: Path, store: Store, table: Table, replayed: Sequence[BlockResult]
+    data_dir: Path,
+    store: Store,
+    table: Table,
+    replayed: Sequence[BlockResult],
+    members: Sequence[Member] = (),
 ) -> tuple[RuntimeCounters, list[RollResult]]:
     """Return the saved counters and recent rolls, brought up to date from the journal.
 
     `replayed` holds the results of the blocks re-executed at startup. After a crash, any blocks
     between the saved file and the latest snapshot are missing from the chip counts and from the
     history. The fairness meter is always complete, because its rolls are read from the journal.
+    `members` are those after the replayed blocks.
 
     Raises:
         OperatorError: The rolls stored in the journal are corrupt.
@@ -67,7 +73,7 @@ def load_statistics(
         if saved.fairness is not None and meter.restore(saved.fairness):
             meter_height = height
     for result in replayed:
-        counters.history.add(result)
+        counters.history.add(result, members=members)
         if result.height > height:
             counters.count_result(result)
             rolls.extend(result.rolls)

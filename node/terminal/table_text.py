@@ -27,6 +27,7 @@ from node.texts import join_names, some_names
 from node.views.columns import isolate_names, max_width, pad, text_width, wrap
 from node.views.crowd import RAIL_PLAYERS, Ranking
 from node.views.diagnosis import pause_text
+from node.views.restored import bets_in_play, replaced_slots
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
 from node.views.wording import as_sentence, fault_tolerance_text, signed
 
@@ -116,12 +117,14 @@ def member_notices(view: TableView) -> list[str]:
     if view.ended:
         return [*texts, *approval_questions(view)]
     active = [player for player in view.players if not player.removed]
+    replaced = replaced_slots(view.players)
     for names, predicates in (
         ([p.name for p in active if not p.votes and not p.wants_vote and not p.cheated],
          ("is playing without voting", "are playing without voting")),
         ([p.name for p in active if p.wants_vote and not (p.votes or p.inactive)],
          ("is waiting to vote", "are waiting to vote")),
-        ([p.name for p in view.players if p.removed], ("was removed", "were removed")),
+        ([p.name for slot, p in enumerate(view.players) if p.removed and slot not in replaced],
+         ("was removed", "were removed")),
     ):  # fmt: skip
         if names:
             texts.append(f"{some_names(names)} {predicates[len(names) > 1]}.")
@@ -266,21 +269,22 @@ def _justify(left: str, right: str, width: int) -> list[str]:
 
 
 def _players(view: TableView, columns: int) -> list[str]:
-    ranking = Ranking(view)
-    players = [view.players[slot] for slot in ranking.shown]
+    ranking, replaced = Ranking(view), replaced_slots(view.players)
+    slots = [slot for slot in ranking.shown if slot not in replaced]
+    players = [view.players[slot] for slot in slots]
     longest = max_width(player.name for player in players)
     chips_title, *rows = _chip_columns(players)
     width = max(len("player"), min(longest, columns - PLAYER_ROW_WIDTH - len(chips_title)))
     titles = f"    {'player':<{width}}  {chips_title}            bets"
     lines = [titles if len(titles) <= columns else titles.removesuffix("bets")]
-    for index, player, chips in zip(ranking.shown, players, rows, strict=True):
+    for index, player, chips in zip(slots, players, rows, strict=True):
         dice = "*" if index == view.shooter and not view.shooter_tentative else " "
         you = ">" if index == view.me else " "
         state = "" if player.seated else "removed" if player.removed else "watching"
         is_ready = player.ready or player.stays_ready
         state = "sits out" if player.sits_out else "ready" if is_ready else state
         label = f" {dice}{you} {pad(player.name, width)}  {chips}  {state:<8}  "
-        lines += _wrap_labeled(label, _bets_text(player.bets), columns)
+        lines += _wrap_labeled(label, _bets_text(bets_in_play(view.players, index)), columns)
     if ranking.is_crowd:
         text = f"{len(ranking.slots):,} players in all: type `standings` to list them."
         lines += _wrap_labeled("    ", text, columns)
@@ -347,7 +351,8 @@ def describe_changes(
     lines = [line for roll in rolled for line in render_roll(roll, names, width, after.me)]
     if after.board_texts[:1] != before.board_texts[:1]:
         lines += [f"  {text}" for text in after.board_texts[:1]]
-    for index in (slot for slot in Ranking(after).shown if slot < len(before.players)):
+    listed = (slot for slot in Ranking(after).shown if slot < len(before.players))
+    for index in sorted({*listed} - replaced_slots(after.players)):
         changes = player_changes(before, after, index, is_quitting=is_quitting)
         lines += [f"  {text}" for text in changes]
     lines += [f"  {text}" for text in _membership_changes(before, after)]
@@ -386,10 +391,12 @@ def player_changes(
 ) -> list[str]:
     """Return a line for each thing that the player at `index` did between two views."""
     old, new = before.players[index], after.players[index]
-    actions = [] if new_rolls(before, after) else _bet_changes(old, new)
+    has_rolled = bool(new_rolls(before, after))
+    actions = [] if has_rolled else _bet_changes(old, new)
     if new.seated != old.seated:
         actions.insert(0, ("take", "a seat") if new.seated else ("leave", "a seat"))
-    if new.bought_in > old.bought_in:
+    # Under rules version 19, an inherited bet that loses adds to a restored seat's buy-ins.
+    if new.bought_in > old.bought_in and not (new.replaces and has_rolled):
         actions.insert(0, ("rebuy", f"for {new.bought_in - old.bought_in:,}"))
     if index != after.me:
         if new.sits_out and not old.sits_out:
@@ -416,11 +423,15 @@ def _riding_text(bets: Sequence[BetView]) -> str:
 
 def _membership_changes(before: TableView, after: TableView) -> list[str]:
     """Return a message for each change in the table's members, validators or join requests."""
-    texts = [f"{player.name} joins the table." for player in after.players[len(before.players) :]]
-    for old, new in zip(before.players, after.players, strict=False):
+    texts = [
+        f"{each.name} {'is back on another device' if each.replaces else 'joins the table'}."
+        for each in after.players[len(before.players) :]
+    ]
+    replaced = replaced_slots(after.players)
+    for slot, (old, new) in enumerate(zip(before.players, after.players, strict=False)):
         if new.cheated and not old.cheated:
             texts.append(f"{conviction_text(new.name, new.offence, votes=True)}.")
-        if new.removed and not old.removed:
+        if new.removed and not old.removed and slot not in replaced:
             texts.append(f"{new.name} was removed from the table.")
     if after.epoch != before.epoch and not after.ended:
         vote = "votes" if len(after.voters) == 1 else "vote"

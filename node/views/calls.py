@@ -16,6 +16,7 @@ import msgspec
 from node.game.craps.board import POINT
 from node.game.registry import side_of
 from node.views.crowd import RAIL_PLAYERS
+from node.views.restored import bets_in_play, replaced_slots
 from node.views.table import ROLLS_SHOWN, RollView, TableView
 
 STREAK_WINS_MIN = 3
@@ -190,8 +191,10 @@ def _sides(moment: _Moment) -> StickmanCall | None:
     players = moment.view.players
     if len(players) > RAIL_PLAYERS:  # The pages of a crowd get the bets at different times.
         return None
+    replaced = replaced_slots(players)
+    in_play = {n: bets_in_play(players, n) for n in range(len(players)) if n not in replaced}
     on_target, on_seven = (
-        [n for n, each in enumerate(players) if any(side_of(bet.name) == side for bet in each.bets)]
+        [n for n, bets in in_play.items() if any(side_of(bet.name) == side for bet in bets)]
         for side in (1, -1)
     )
     if not (on_target and on_seven) or {*on_target} & {*on_seven}:

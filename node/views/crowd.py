@@ -7,6 +7,7 @@ from collections.abc import Sequence
 import msgspec
 
 from node.game.registry import side_of
+from node.views.restored import bets_in_play
 from node.views.table import TableView
 
 RAIL_PLAYERS = 16
@@ -36,10 +37,12 @@ def totals_of(view: TableView) -> Totals:
     for player in view.players:
         for bet in player.bets:
             chips[bet.name] += bet.stake
-    present = [player for player in view.players if not (player.removed or player.is_table)]
+    slots = [slot for slot, p in enumerate(view.players) if not (p.removed or p.is_table)]
+    present = [view.players[slot] for slot in slots]
     ready = sum(player.ready or player.stays_ready for player in present)
     betting = sum(player.seated and not player.ready for player in present)
-    sides = [sum(side_of(bet.name) * bet.stake for bet in p.bets) for p in present]
+    in_play = (bets_in_play(view.players, slot) for slot in slots)
+    sides = [sum(side_of(bet.name) * bet.stake for bet in bets) for bets in in_play]
     return Totals(
         len(present), ready, dict(chips), betting,
         ranked=sum(player.is_ranked for player in present),

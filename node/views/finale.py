@@ -91,7 +91,7 @@ class Finale:
         self._rules, self._players, self._largest_bets = rules, players, largest_bets
         self._gains, self._contracts = gains, contracts
         self._bets: list[tuple[BetView, ...]] = []
-        for player in players:  # The contract bets of a restored seat stay at its earlier slot.
+        for player in players:  # As `bets_in_play`, but in linear time for all players.
             earlier = self._bets[player.replaces[0]] if player.replaces else ()
             self._bets.append(player.bets + earlier)
         rows = map(

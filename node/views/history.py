@@ -6,12 +6,15 @@ second one is dropped. It is not replicated, and no result depends on it.
 """
 
 from collections import Counter
+from collections.abc import Sequence
 
 import msgspec
 
 from node.game.receipts import BlockResult, RollResult
 from node.game.registry import is_point_made
 from node.game.shared_state import SharedState
+from node.replica.membership import Member
+from node.views.restored import earlier_slots
 
 SAMPLES_MAX = 256
 """The most samples of the players' winnings that a history keeps for its chart.
@@ -84,13 +87,16 @@ class GameHistory(msgspec.Struct, kw_only=True):
     hands: dict[int, tuple[int, Hand]] = {}
     longest: Hand | None = None
 
-    def add(self, block: BlockResult, game: SharedState | None = None) -> None:
+    def add(
+        self, block: BlockResult, game: SharedState | None = None, members: Sequence[Member] = ()
+    ) -> None:
         """Add a final block, unless it was added before.
 
         Args:
             block: The block's result.
             game: The state after exactly this block, or None if the node no longer has it because
                 it is catching up. With None, the players' net results are updated from the payouts.
+            members: The members at this block or a later one. They show which seats were restored.
         """
         if block.height <= self.height:
             return
@@ -98,9 +104,9 @@ class GameHistory(msgspec.Struct, kw_only=True):
         self.height = block.height
         for roll in block.rolls:
             self.started_ms = self.started_ms or block.time_ms
-            self._add_roll(roll)
+            self._add_roll(roll, members)
             if self.rolls % self.stride == 0:
-                self._sample(game if roll is block.rolls[-1] else None)
+                self._sample(game if roll is block.rolls[-1] else None, members)
 
     def skip_to(self, height: int) -> None:
         """Advance the history to `height`, and record a gap if that skips any blocks.
@@ -123,7 +129,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
         copies = {name: value.copy() for name, value in fields if isinstance(value, list | dict)}
         return msgspec.structs.replace(self, **copies)
 
-    def _add_roll(self, roll: RollResult) -> None:
+    def _add_roll(self, roll: RollResult, members: Sequence[Member]) -> None:
         total = sum(roll.dice)
         self.rolls += 1
         self.dice = len(roll.dice)
@@ -137,7 +143,8 @@ class GameHistory(msgspec.Struct, kw_only=True):
         serial, hand = self.hands.pop(roll.session, (0, None))
         if not (roll.shooter and roll.board_before):  # A game without a board has no hands.
             return
-        if hand is None or (serial, hand.shooter) != (roll.serial, roll.shooter[0]):
+        holders = roll.shooter[0], *earlier_slots(members, roll.shooter[0])
+        if hand is None or serial != roll.serial or hand.shooter not in holders:
             hand = Hand(shooter=roll.shooter[0], start=self.rolls - 1)
         points = hand.points + is_point_made(roll.board_before, roll.dice)
         hand = msgspec.structs.replace(hand, end=self.rolls, rolls=hand.rolls + 1, points=points)
@@ -146,11 +153,12 @@ class GameHistory(msgspec.Struct, kw_only=True):
         if not roll.hand_ended:
             self.hands[roll.session] = roll.serial, hand
 
-    def _sample(self, game: SharedState | None) -> None:
+    def _sample(self, game: SharedState | None, members: Sequence[Member]) -> None:
         if game is not None:
             for slot, account in enumerate(game.accounts):
-                self.nets[slot] = game.chips_of(slot) - account.bought_in
-                before = self.rebuy_counts.get(slot, 0)
+                self.nets[slot] = game.net_of(slot)
+                taken_over = (game.accounts[old].rebuys for old in earlier_slots(members, slot))
+                before = self.rebuy_counts.get(slot, next(taken_over, 0))
                 if account.rebuys > before and len(self.rebuys) < MARKS_MAX:
                     self.rebuys.append((slot, self.rolls - self.stride))
                 self.rebuy_counts[slot] = account.rebuys

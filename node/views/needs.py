@@ -2,11 +2,10 @@
 
 from functools import lru_cache
 
-from msgspec.structs import replace
-
 from node.game.registry import outlook
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.views.crowd import RAIL_PLAYERS, Ranking
+from node.views.restored import stakes_in_play
 from node.views.table import TableView
 
 
@@ -21,7 +20,7 @@ def needs_of(rules: GameRules, view: TableView) -> dict[str, tuple[int, ...]]:
     return {
         str(slot): _nets(rules, view.board, tuple(bets.items()), view.rake_bp)
         for slot in ranking.slots[:RAIL_PLAYERS]
-        if slot in ranking.shown and (bets := replace(view, me=slot).own_bets)
+        if slot in ranking.shown and (bets := stakes_in_play(view.players, slot))
     }
 
 

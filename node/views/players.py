@@ -26,7 +26,7 @@ class ReplicatedPlayer(msgspec.Struct, frozen=True, kw_only=True):
         at_stake: The total of the player's bets in all sessions.
         rolls: The number of settled rolls that decided one of the player's bets.
         bought_in: The opening stack plus all rebuys.
-        net: The player's chips minus `bought_in`. Open bets count at face value.
+        net: The chips that this key has won. Open bets count at face value.
         actions: The number of actions that the player has signed.
     """
 
@@ -90,7 +90,7 @@ def replicated_player(state: GameState, membership: Membership, slot: int) -> Re
         won=account.won,
         lost=account.lost,
         bought_in=account.bought_in,
-        net=state.chips_of(slot) - account.bought_in,
+        net=state.net_of(slot),
         actions=account.seq,
         history=account.roll_history(),
     )

@@ -28,7 +28,7 @@ from netsim.scenario.cheats import StatePart
 from node.game.craps.bets import CrapsBet
 from node.game.game_clock import GameClock
 from node.game.operations import CreateSession, PlaceBet, Roll, Sit
-from node.game.params import PLAYERS_MAX, JoinRule
+from node.game.params import CHIPS_MAX, PLAYERS_MAX, JoinRule
 from node.game.pause import Pause
 from node.game.players import HISTORY_ROLLS
 from node.game.receipts import DONE, BlockResult, ReceiptCode
@@ -241,6 +241,23 @@ def with_phone(forge: Callable[[Handover, int], None]) -> Forge:
     return mid_epoch(forge_with_phone)
 
 
+def hand_over_bens_chips(handover: Handover, phone: int) -> None:
+    handover.game.accounts[phone].bought_in = handover.game._writable_account(BEN).handed_over = 5
+
+
+def overflow_buy_ins(handover: Handover, phone: int) -> None:
+    """The next rebuy would make the victim's account undecodable."""
+    handover.membership._remove([phone])
+    handover.game.accounts[phone].handed_over = CHIPS_MAX - handover.account.bought_in
+    handover.account.bought_in = CHIPS_MAX
+
+
+def claim_phones_seat(handover: Handover, phone: int) -> None:
+    handover.game.apply(BEN, Sit(0), 0)
+    session = handover.game._writable_session(0)
+    session.writable_seat(session.seat_of[BEN]).earlier = (phone,)
+
+
 def give_phone_bens_key(handover: Handover, phone: int) -> None:
     """After the next seal, the previous validators would have one key twice."""
     handover.change(phone, previous_keys=(handover.membership.members[BEN].keys,))
@@ -365,6 +382,9 @@ RELATIVES: dict[str, tuple[Forge, str]] = {
         with_phone(lambda h, phone: h.change(phone, replaces=(ANNA,))),
         "member 3 has a record",
     ),
+    "a computer's chips handed over": (with_phone(hand_over_bens_chips), "handed over its chips"),
+    "buy-ins that overflow": (with_phone(overflow_buy_ins), "handed over its chips"),
+    "a seat's earlier member": (with_phone(claim_phones_seat), "was not restored to it"),
     "a record with an unknown offence": (
         lambda h: h.change(CARLA, offence=5),
         "member 2 has a record",

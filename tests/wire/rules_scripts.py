@@ -71,3 +71,19 @@ def play_blocks(params: GameParams, seed: int) -> Iterator[bytes]:
         yield header.state_root + header.receipts_root
         if node.execution.final.is_sealed:
             return
+
+
+def play_restores(params: GameParams, seed: int) -> Iterator[bytes]:
+    """Yield the roots of blocks in which a guest plays, and has the seat restored several times."""
+    rng, node = random.Random(seed), ExecutionHarness(1, params=params)
+    key, request = signed_join(b"first")
+    node.apply(0, motions.Admit(request, params.buy_in, ()))
+    for step in range(40):
+        slot = len(node.execution.final.membership.members) - 1
+        if rng.randrange(8):
+            node.apply(slot, game_operation(rng), key)
+        else:
+            new_key, request = signed_join(b"%d" % step, name=rng.choice(("bob", "Bob", "rob")))
+            if not node.apply(0, motions.Admit(request, 0, (slot,))):
+                key = new_key
+        yield node.execution.final.root + node.execution.final.receipts_root

@@ -28,7 +28,7 @@ from node.game.params import GameParams
 from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_in_hand, valid_rules
 from node.game.rules import BetKey, CatalogEntry, GameRules
 from node.game.versions import KNOWN_RULES, NEWEST_RULES
-from tests.wire.rules_scripts import play_blocks, play_sessions
+from tests.wire.rules_scripts import play_blocks, play_restores, play_sessions
 
 ROOT = Path(__file__).parents[2]
 GOLDEN = ROOT / "tests/data/wire/rules.json"
@@ -114,6 +114,7 @@ def behaviors(version: int) -> Iterator[tuple[str, object]]:
     for name, params in ("a game", base), ("a match", replace(base, hands=3)):
         yield f"sessions of {name}", list(play_sessions(params))
     yield "blocks", [list(play_blocks(base, seed)) for seed in range(40)]
+    yield "restored seats", [list(play_restores(base, seed)) for seed in range(10)]
 
 
 def fingerprints(parts: Iterable[tuple[str, object]]) -> dict[str, str]:

@@ -97,7 +97,7 @@ class PageChecker:
         known = (n for n in recent if record.rolls[serial, n].height in record.executed[node])
         right = sorted({*known, *(n for n in numbers if 1 <= n <= count)})
         expect("the numbers of the last rolls", numbers, right[-truth.sizes.rolls :])
-        listed = {view["me"]} if truth.is_crowd else by_slot(view["players"])
+        listed = truth.holders(view["me"]) if truth.is_crowd else by_slot(view["players"])
         for roll in view["recent_rolls"]:
             _, dice, payouts, shooter = record.rolls[serial, roll["number"]]
             what = f"roll {roll['number']}"
@@ -137,7 +137,11 @@ def _check_players(state: Json, truth: Truth) -> None:
     players = by_slot(view["players"])
     shared = truth.listed | {motion["removes"] for motion in view["motions"]}
     claimed = (slot for request in view["join_requests"] for slot in request["replaces"])
-    listed = sorted((shared | {*claimed, view["me"]}) - {-1})
+    own = {view["me"]}
+    if truth.is_crowd or view["me"] not in shared:
+        successors = (n for n, each in enumerate(truth.players) if view["me"] in each["replaces"])
+        own |= {*truth.holders(view["me"]), *successors}
+    listed = sorted((shared | own | {*claimed}) - {-1})
     expect("the listed slots", sorted(players), listed)
     expect("the keys", by_slot(view["member_keys"]), {slot: truth.keys[slot] for slot in listed})
     for slot, player in players.items():

@@ -50,7 +50,9 @@ class Truth:
                 self._at_stake[player] += bet.stake + bet.vig
         keys = record.ledger.identities[: len(self.position.chips)]
         self.keys = [key.hex() for key in keys]
-        self.players = [self._player(slot) for slot in range(len(keys))]
+        self.players: list[Json] = []
+        for member in range(len(keys)):  # A restored seat goes on from an earlier member's fields.
+            self.players.append(self._player(member))
         self.nets = {n: each["net"] for n, each in enumerate(self.players) if each["is_ranked"]}
         present = (n for n, p in enumerate(self.players) if not (p["removed"] or p["is_table"]))
         self.order = sorted(present, key=lambda n: (n not in self.nets, -self.nets.get(n, 0)))
@@ -63,7 +65,12 @@ class Truth:
         position, session, membership = self.position, self.session, self.agreed.membership
         member, bets = membership.members[slot], self.bets.get(slot, ())
         owned, bought_in = position.chips[slot] + self._at_stake[slot], position.bought_in[slot]
-        is_decided = self.record.first_decided.get(slot, self.height + 1) <= self.height
+        net = owned + position.handed_over.get(slot, 0) - bought_in
+        for old in member.replaces:
+            net += self.players[old]["net"]
+            bought_in += self.players[old]["bought_in"] - position.handed_over[old]
+        firsts = (self.record.first_decided.get(each, inf) for each in self.holders(slot))
+        is_decided = min(firsts) <= self.height
         is_seated = slot in session.seats and slot not in session.departed
         has_played = is_decided or position.rebuys[slot] or is_seated or bets
         may_rebuy = position.rebuys[slot] < self._params.rebuys_max or owned < self._stake(0)
@@ -72,7 +79,7 @@ class Truth:
             "name": member.nickname,
             "color": self._colors[member.nickname],
             "stack": position.chips[slot],
-            "net": owned - bought_in,
+            "net": net,
             "bought_in": bought_in,
             "rebuy": max(0, self._params.buy_in - owned) if may_rebuy else 0,
             "is_ranked": is_decided and not member.removed,
@@ -92,6 +99,11 @@ class Truth:
             "removed": bool(member.removed),
             "replaces": list(member.replaces),
         }
+
+    def holders(self, slot: int) -> set[int]:
+        """Return a member and all who have had its seat before it."""
+        earlier = self.agreed.membership.members[slot].replaces if slot >= 0 else ()
+        return {slot}.union(*map(self.holders, earlier))
 
     def _bets_of(self, slot: int) -> Iterator[Json]:
         for bet in self.bets.get(slot, ()):
@@ -145,7 +157,7 @@ class Truth:
             "state_root": self.agreed.root.hex(),
             "bank": position.bank,
             "layout": self._at_stake.total(),
-            "minted": params.bank + sum(position.bought_in),
+            "minted": params.bank + sum(position.bought_in) - sum(position.handed_over.values()),
             "buy_in": params.buy_in,
             "rake_bp": params.rake_bp,
             "rolls": self.session.rolls,

@@ -51,6 +51,7 @@ from node.views.crowd import RAIL_PLAYERS, Ranking, Totals, totals_of
 from node.views.finale import BetToWin, Ending, finale_of
 from node.views.lobby import JoinRequestView
 from node.views.needs import needs_of
+from node.views.restored import earlier_slots, stakes_in_play
 from node.views.table import PlayerView, RollView, TableView, TopWin, session_of
 from node.web.http.budget import NextTurn
 from node.web.http.channel import Message, Piece
@@ -397,15 +398,20 @@ class TablePart:
         board = view.board or rules.opening_board()
         own: Json = {"me": slot, "seq": view.own.seq}
         if self.ranking.is_crowd or slot not in self.ranking.shown:
-            own |= self.listing((slot, *self._successors.get(slot, ())))
+            held = slot, *earlier_slots(view.players, slot)
+            own |= self.listing((*held, *self._successors.get(slot, ())))
             # The payouts stay records, because each viewer would otherwise keep its own copy.
             own["recent_rolls"] = {
                 number: {"payouts": payouts}
                 for number, roll in self._rolls.items()
-                if (payouts := roll.payouts_by_player.get(slot))
+                if (payouts := [paid for n in held for paid in roll.payouts_by_player.get(n, ())])
             }
         bets = view.own_bets
-        return _seat_layout(rules, board, tuple(bets.items()), view.rake_bp) | {
+        layout = _seat_layout(rules, board, tuple(bets.items()), view.rake_bp)
+        if view.own.replaces:
+            nets = outlook(rules, board, stakes_in_play(view.players, slot), view.rake_bp)
+            layout = layout | {"outlook": msgspec.to_builtins(tuple(nets.values()))}
+        return layout | {
             "has_shooter_bet": bool(view.match) or rules.may_shoot(board, bets),
             "view": own,
             "rank": self.ranking.rank(slot),

@@ -200,7 +200,10 @@ def test_bet_proof_cannot_continue_past_a_roll_that_did_not_affect_the_bet(
     for bet_id, (player, placed) in history.placed.items():
         tracker = BetTracker(player, placed, bet_id)
         for roll in history.rolls:
-            if roll.proved.height >= bet_id.height and tracker.row_of(roll.result) is None:
+            if (
+                roll.proved.height >= bet_id.height
+                and tracker.row_of(roll.result, roll.proved) is None
+            ):
                 with suppress(RefutedError):
                     tracker.apply_roll(roll)
                     unaffected_rolls += 1

@@ -389,7 +389,7 @@ def test_removal_returns_removable_bets() -> None:
     assert validator.apply(1, PlaceBet(0, 1, 0, 10)) == ReceiptCode.REMOVED
 
 
-def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> None:
+def test_restoring_a_guests_seat_takes_a_majority() -> None:
     validator = ExecutionHarness(3)
     (old_key, old), (_, new) = signed_join(b"old"), signed_join(b"new")
     for slot in (0, 1):
@@ -404,7 +404,7 @@ def test_restoring_a_guests_seat_takes_a_majority_and_transfers_no_chips() -> No
         assert not validator.execution.final.membership.is_removed(3)
         assert validator.apply(slot, Admit(new, slot, (3,))) == ReceiptCode.DONE
     final = validator.execution.final
-    assert [(a.chips, a.bought_in) for a in final.game.accounts[3:]] == [(777, 777)] * 2
+    assert [final.game.chips_of(slot) for slot in (3, 4)] == [0, 777]
     assert [member.removed for member in final.membership.members[3:]] == [1, 0]
     assert (
         validator.apply(0, Admit(signed_join(b"third")[1], 0, (3,))) == ReceiptCode.NO_SUCH_PLAYER

@@ -571,7 +571,7 @@ def test_guest_beyond_a_party_needs_a_free_seat_or_a_hall_that_a_quorum_has_open
     assert membership.approve(0, phone(101), is_enough=True) == 4 + PARTY_GUESTS_MAX
     is_full = Receipt(ReceiptCode.PARTY_FULL, (PARTY_GUESTS_MAX,))
     assert membership.approve(1, proposed, is_enough=True) == is_full
-    restored = replace(phone(102), replaces=(5,))
+    restored = replace(phone(102), nickname=membership.members[5].nickname, replaces=(5,))
     assert isinstance(membership.approve(0, restored, is_enough=True), int)
     for slot in range(3):
         membership.approve_motion(slot, Remove(6), NOW_MS)
@@ -602,7 +602,8 @@ def test_majority_removes_several_guests_with_one_motion_that_can_name_no_comput
         membership.approve_motion(slot, motion, NOW_MS)
     assert (membership.guests(), membership.open_motions(NOW_MS)) == ([phone(2)], {})
     assert membership.validate_removal(0, motion) == Receipt(ReceiptCode.NO_SUCH_PLAYER, (9,))
-    membership.approve(0, replace(phone(5), replaces=(8,)), is_enough=True)
+    restored = replace(phone(5), nickname=membership.members[8].nickname, replaces=(8,))
+    assert membership.approve(0, restored, is_enough=True) == len(membership.members) - 1
     copy = Membership.from_leaves(membership.leaves())
     assert copy.removed_guests == membership.removed_guests == (6, 7, 9)
 

@@ -12,6 +12,7 @@ from node.results.report import build_report
 from node.views.history import SAMPLES_MAX, GameHistory, Hand
 from tests.node.game.real_games import craps_game, outcome_of
 from tests.node.game.tables import GameHarness
+from tests.node.replica.memberships import make_member
 from tests.node.results.summaries import result_of
 
 
@@ -52,6 +53,22 @@ def test_longest_hand_counts_the_rolls_and_points_up_to_the_seven_out() -> None:
     assert charts.longest_hand == Hand(shooter=0, start=2, end=6, rolls=4, points=1)
     assert charts.bankrolls == ((0, 0, 0, 0, 10, 10, 0, 10), (0, 0, -10, -10, -10, -10, -10, -10))
     assert (charts.gaps, charts.dice[5]) == ((), DiceTotal(total=7, count=2, expected=7 / 6))
+
+
+def test_restored_seat_goes_on_with_its_hand_its_result_and_its_rebuys() -> None:
+    game, history = craps_game().open_session(0, game=CRAPS), GameHistory()
+    members = [make_member(name) for name in ("a", "b", "c")]
+    members.append(replace(members[0], replaces=(0,)))
+    game.bet(0, CrapsBet.PASS, 10)
+    roll(game, history, 1, 2)
+    game.expect_ok((0, Rebuy()))
+    game.bet(0, CrapsBet.PASS, 10)
+    roll(game, history, 2, 2)
+    game.state = game.state.fork()
+    game.state.hand_over(0)
+    history.add(block_of(3, game.roll(outcome_of(game, 1, 3))), game.state, members)
+    assert history.longest == Hand(shooter=0, start=0, end=3, rolls=3, points=1)
+    assert (history.samples[-1], history.rebuys) == ((-10, 0, 0, 10), [(0, 1)])
 
 
 def test_bankroll_does_not_count_a_rebuy_as_a_win() -> None:
