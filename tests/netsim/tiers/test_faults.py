@@ -9,7 +9,7 @@ import pytest
 from netsim import api
 from netsim.byzantine.strategies import STRATEGIES
 from netsim.runner.artifacts import save_run
-from netsim.runner.report import _read_report
+from netsim.runner.report import _read_report, _read_result
 from netsim.runner.shrink import shrink
 from netsim.runner.simulate import simulate
 from netsim.scenario import schema as s
@@ -165,13 +165,15 @@ def test_crash_at_an_idle_table_happens_for_its_whole_duration_and_is_drawn_so(
     assert (outcome.verdict, outcome.counters["crashes"]) == ("ok", 1)
     times = [e.ms for e in run.traces[0] if e.host == 1 and e.kind in {"crash", "boot"}]
     assert times == [0, start_ms, start_ms + 500]
-    [period] = _read_report(save_run(tmp_path, outcome, run)).tables[0].periods
+    directory = save_run(tmp_path, outcome, run)
+    [period] = _read_report(directory, _read_result(directory)).tables[0].periods
     assert (period.start_ms, period.end_ms, period.nodes) == (start_ms, start_ms + 500, (1,))
 
 
 def test_report_marks_an_attacker_that_never_attacked(tmp_path: Path) -> None:
     directory = save_run(tmp_path, *simulate(scenario_of(IDLE + CHEATER), 1, trace_limit=100))
-    assert _read_report(directory).tables[0].byzantine == {2: "scripted, never attacked"}
+    report = _read_report(directory, _read_result(directory))
+    assert report.tables[0].byzantine == {2: "scripted, never attacked"}
 
 
 def test_crash_that_waits_for_effects_is_not_shortened_by_the_wait() -> None:
