@@ -28,6 +28,7 @@ from node.group.next_table.situation import Situation
 from node.group.notices import Notices
 from node.group.peers import Peers, Session
 from node.group.presence import AddressRule, Computer, Presence, Terms
+from node.group.renames import RosterWithPeople, without_people
 from node.group.roster import NOTED_MAX, Entry, Roster, load_roster, save_roster
 from node.network.adapter import Adapter
 from node.network.invite import Invite, format_invite
@@ -128,7 +129,6 @@ class OpenGroup:
 
     Attributes:
         id: The group id.
-        roster: The devices that the player has approved or removed. Change it with `set_roster`.
         admission: Holds the join requests, and decides on them.
         serves_phones: Whether phones can join through this node. See `serve_phones`.
         connected_phones: Returns the identity keys of the phones that have a live socket here.
@@ -163,7 +163,8 @@ class OpenGroup:
         self.player, self.id = player, group_id
         self.results, self.events, self.notices = results, events, notices
         self.identity: bytes = player.keys.identity.public_key
-        self.roster = load_roster(player.data_dir.roster(group_id))
+        self._stored_roster = load_roster(player.data_dir.roster(group_id))
+        self._roster = RosterWithPeople.of(self._stored_roster, results.people(group_id))
         addresses = load_addresses(player.data_dir.addresses(group_id), player.seats_per_address)
         self.admission = Admission(
             player.approves, addresses, is_unattended=player.unattended is not None
@@ -188,6 +189,13 @@ class OpenGroup:
         self.set_roster(self.roster.serve_at(url, os.urandom(NONCE_BYTES)))
         if player.unattended is not None and player.unattended.cluster_secret:
             self._enter_cluster(player.unattended)
+
+    @property
+    def roster(self) -> RosterWithPeople:
+        """The devices that the player has approved or removed. Change it with `set_roster`."""
+        if (people := self.results.people(self.id)) is not self._roster.people:
+            self._roster = RosterWithPeople.of(self._stored_roster, people)
+        return self._roster
 
     def _enter_cluster(self, settings: Unattended) -> None:
         path = self.player.data_dir.cluster(self.id)
@@ -341,11 +349,12 @@ class OpenGroup:
 
     def set_roster(self, roster: Roster) -> None:
         """Save and apply a new list of approved and removed devices. Raises `OperatorError`."""
-        if roster != self.roster:
+        if (stored := without_people(roster)) != without_people(self.roster):
             if self.cluster is not None:  # After a crash, the roster follows from the decisions.
                 self.cluster.decide(self.cluster.changes(self.roster, roster), wall_clock_ms())
-            save_roster(self.player.data_dir.roster(self.id), roster)
-            self.roster = roster
+            save_roster(self.player.data_dir.roster(self.id), stored)
+            self._stored_roster = stored
+            self._roster = RosterWithPeople.of(stored, self._roster.people)
             self.wake()
 
     def decide_address(self, address: str, state: AddressState) -> None:

@@ -95,15 +95,22 @@ class Roster(Record, frozen=True, dict=True, gc=True):
         return frozenset(name_key(entry.name) for entry in self.entries)
 
     @cached_property
-    def protected_names(self) -> frozenset[str]:
-        """The `name_key` of each computer and removed device. A new phone needs a click for one."""
+    def _protected_names(self) -> frozenset[str]:
         computers = (entry for entry in self.entries if not entry.guest)
         return frozenset(name_key(entry.name) for entry in (*self.removed, *computers))
+
+    def protects(self, name: str) -> bool:
+        """Return True if a new phone needs a click for a name: a computer's, or a removed one."""
+        return name_key(name) in self._protected_names
 
     def knows(self, entry: Entry) -> bool:
         """Return True if the player has approved this key under this name and in this role."""
         known = self._by_key.get(entry.identity)
         return known is not None and known.guest == entry.guest and known.has_name(entry.name)
+
+    def belongs_to(self, device: Entry, name: str) -> bool:
+        """Return True if a device is that of the person `name`."""
+        return device.has_name(name)
 
     def has_phone(self, identity: bytes) -> bool:
         """Return True if the player has approved a phone with this key."""

@@ -158,10 +158,15 @@ def table_nickname(owner: str) -> str:
     return with_suffix(owner, TABLE_MARK)
 
 
+def is_table_name(name: str) -> bool:
+    """Return True if a name looks like that of a computer that is used as the table."""
+    return name_key(name).endswith(name_key(TABLE_MARK.strip()))
+
+
 def validate_person_name(label: str, name: str) -> str | None:
     """Check a name as `validate_name` does, and also that it does not look like a table's."""
     problem = validate_name(label, name)
-    if not problem and name_key(name).endswith(name_key(TABLE_MARK.strip())):
+    if not problem and is_table_name(name):
         return f"{label} ends in (table), which marks a table's screen; leave that out"
     return problem
 

@@ -21,6 +21,7 @@ from node.results.standings import (
     group_standings,
     merge,
     own_identity,
+    own_keys,
     own_names,
     standings,
 )
@@ -212,6 +213,7 @@ def build_report(
         for entry in reversed(counting)
         for player, row in zip(entry.summary.players, named[entry.id].players, strict=True)
         if player.has_played and row.name != player.name and player.identity not in aliases
+        if row.name == people.name_of(player.identity, player.name, entry.summary.game)
     )
     listed = {tables[-1].id for tables in games}
     listed |= {key for key, view in views.items() if view.state in UNCOUNTED}
@@ -326,6 +328,7 @@ def _result_views(
     names = {player.identity: player.name for held in own_last for player in held.summary.players}
     attended = {held.summary.chain_id for held in results if held.source == Source.OWN}
     counting, my_names = {held.id for held in counts}, own_names(results, me)
+    my_keys = own_keys(results, me)
     views = {}
     for held in sorted(results, key=tally.order.key):
         summary, game = held.summary, tally.games[held.summary.game]
@@ -339,7 +342,7 @@ def _result_views(
             origin = Text("result_beyond_own", {"sender": sender})
         elif held.is_verified and attended.intersection(dict(held.result.origins)):
             origin = Text("result_continued", {"sender": sender})
-        elif charges_player(summary, me, my_names):
+        elif charges_player(summary, my_keys, my_names):
             origin = Text("result_not_attended", {"sender": sender})
         else:
             origin = _dice_doubt(held, state, sender)

@@ -19,7 +19,7 @@ from consensus.encoding import INT_MAX, encode
 from node import system
 from node.errors import DiskError, ErrorCode, OperatorError, trying_to
 from node.replica.genesis import Descriptor
-from node.replica.names import name_key, normalize_name, validate_name
+from node.replica.names import normalize_name, validate_name
 from node.results.branches import WHOLE_GAME_VERSION, Game, Tally
 from node.results.people import Labels, People, Recognition, ServedGame
 from node.results.report import ID_CHARS, find_result
@@ -239,19 +239,19 @@ class ResultStore:
     def closing_stacks(self, group: bytes, *, before: bytes = b"") -> dict[str, int]:
         """Return the chips with which each person finished their latest game in a group.
 
-        The keys are the `name_key` of `People.name_of`. The game of the table `before` is ignored.
+        The keys are as in `People.stacks`. The game of the table `before` is ignored.
         """
         if (key := (group, before)) not in self._stacks:
             if len(self._stacks) >= STACKS_CACHED:
                 self._stacks.clear()
             ignored = result.summary.game if (result := self.get(before)) else before
             summaries = (h.summary for h in self._counts(group) if h.summary.game != ignored)
-            name_of = self.people(group).name_of
-            self._stacks[key] = {
-                name_key(name_of(player.identity, player.name, summary.game)): player.stack
+            people = self.people(group)
+            self._stacks[key] = people.stacks(
+                (each.identity, people.name_of(each.identity, each.name, summary.game), each.stack)
                 for summary in summaries
-                for player in summary.players
-            }
+                for each in summary.players
+            )
         return self._stacks[key]
 
     def add(self, result: Result, source: Source, sender: bytes = b"", *, floor: int = 0) -> bool:

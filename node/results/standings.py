@@ -148,13 +148,13 @@ def own_identity(results: Iterable[HeldResult]) -> bytes:
     return next((held.sender for held in results if held.source == Source.OWN), b"")
 
 
-def charges_player(summary: Summary, me: bytes, names: Collection[str]) -> bool:
+def charges_player(summary: Summary, keys: Collection[bytes], names: Collection[str]) -> bool:
     """Return True if a summary says that the local player has won or lost chips.
 
-    The player is recognized by the identity key `me`, or by a name whose `name_key` is in `names`.
+    The player has one of the identity `keys`, or a name whose `name_key` is in `names`.
     """
     return any(
-        player.net and (player.identity == me or name_key(player.name) in names)
+        player.net and (player.identity in keys or name_key(player.name) in names)
         for player in summary.players
     )
 
@@ -168,21 +168,34 @@ def own_names(results: Iterable[HeldResult], me: bytes) -> set[str]:
     return {name_key(entry.name) for entry in entries if entry is not None}
 
 
-def _could_follow(later: Summary, own: HeldResult, names: Collection[str]) -> bool:
+def own_keys(results: Sequence[HeldResult], me: bytes) -> set[bytes]:
+    """Return `me`, and the keys that have used its names in own or confirmed results.
+
+    Such a key can be the player's other device, which keeps the player's row under a new name.
+    """
+    names = own_names(results, me)
+    trusted = (h for h in results if h.source == Source.OWN or h.decision == Decision.CONFIRMED)
+    players = (player for held in trusted for player in held.summary.players)
+    return {me, *(player.identity for player in players if name_key(player.name) in names)}
+
+
+def _could_follow(
+    later: Summary, own: HeldResult, keys: Collection[bytes], names: Collection[str]
+) -> bool:
     """Return True if a peer's summary `later` could follow this node's result `own`.
 
     Both describe the same table, and `later` describes a later block. The local player did not act
     after `own`, so `later` must not show that they bought more chips, or lost chips that they had
-    not bet. The player's other devices are the keys listed under one of `names`. They must not lose
-    chips either, because the standings would charge that loss to the same person.
+    not bet. The player's other devices have one of `keys` or `names`. They must not lose chips
+    either, because the standings would charge that loss to the same person.
     """
     me = own.sender
     if own.result.match == Match.FINISHED:
         return False
     if own.summary.player(me) is None:
-        return not charges_player(later, me, names)
+        return not charges_player(later, keys, names)
     before, after = (
-        {p.identity: p for p in summary.players if p.identity == me or name_key(p.name) in names}
+        {p.identity: p for p in summary.players if p.identity in keys or name_key(p.name) in names}
         for summary in (own.summary, later)
     )
     return before.keys() == after.keys() and all(
@@ -206,7 +219,7 @@ def accepted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
       are players in other accepted results.
     """
     own = {held.summary.chain_id: held for held in results if held.source == Source.OWN}
-    names = own_names(results, me)
+    keys, names = own_keys(results, me), own_names(results, me)
     counts: list[HeldResult] = []
     later: list[HeldResult] = []  # They make nobody known, because one founder can invent them.
     undecided: list[HeldResult] = []
@@ -216,9 +229,9 @@ def accepted(results: Sequence[HeldResult], me: bytes) -> list[HeldResult]:
         elif held.decision or not held.is_verified:
             continue
         elif (attended := own.get(held.summary.chain_id)) is not None:
-            if _could_follow(held.summary, attended, names):
+            if _could_follow(held.summary, attended, keys, names):
                 later.append(held)
-        elif not charges_player(held.summary, me, names):
+        elif not charges_player(held.summary, keys, names):
             undecided.append(held)
     founded_by: dict[bytes, list[HeldResult]] = {}
     for held in undecided:
@@ -262,8 +275,8 @@ class PlayerStanding(msgspec.Struct, frozen=True, kw_only=True):
     """One person's totals over one or more games, in chips.
 
     Attributes:
-        name: The person's name in the latest of these games.
-        devices: The identity keys that have played under this name, in hexadecimal, oldest first.
+        name: The person's newest name.
+        devices: The identity keys with which the person has played, in hexadecimal, oldest first.
         color: The number of the person's color in the latest of these games.
         wins: In a group's standings, the number of games in which they were among the `winners`.
         games: The number of games that the person took part in.

@@ -41,6 +41,7 @@ from node.replica.membership import (
     verify_join_request,
 )
 from node.replica.names import TABLE_MARK, name_key, table_nickname, with_suffix
+from node.results.people import People
 from node.storage.keystore import verify_link_signature
 from node.texts import Text, Wording
 from node.views.lobby import AddressView, JoinRequestView
@@ -118,6 +119,7 @@ class AdmissionFacts(msgspec.Struct, frozen=True, kw_only=True):
         members: The latest status messages of the table's other computers, by identity key.
         seats: In a lobby, the most computers including the host; 0 at a table.
         counts_as: `People.name_of` for this table's game.
+        people: For whom the group's devices count.
     """
 
     chain_id: bytes
@@ -130,6 +132,7 @@ class AdmissionFacts(msgspec.Struct, frozen=True, kw_only=True):
     members: Mapping[bytes, Presence] = msgspec.field(default_factory=dict)
     seats: int = 0
     counts_as: Callable[[bytes, str], str] = lambda _identity, name: name
+    people: People = msgspec.field(default_factory=People)
 
     def expected_stack(self, applicant: Member) -> int:
         """Return the chips with which `applicant` should start at this table.
@@ -137,9 +140,16 @@ class AdmissionFacts(msgspec.Struct, frozen=True, kw_only=True):
         If stacks carry over, that is the player's last stack in the game results that this node has
         stored. Otherwise, or for a new player or a phone that is not recognized, it is the buy-in.
         """
-        name = self.counts_as(applicant.identity, applicant.nickname)
+        identity, name = applicant.identity, self.counts_as(applicant.identity, applicant.nickname)
         if not (applicant.guest or name_key(name) in self.closing_stacks):
             name = applicant.nickname  # Approving a computer recognizes it.
+        if name == applicant.nickname:
+            slots = map(
+                self.membership.slot_of, map(key_id, self.people.devices_of(identity, name))
+            )
+            members = (self.membership.members[slot] for slot in slots if slot is not None)
+            seated = ((m.identity, m.nickname) for m in members if m.identity != identity)
+            name = self.people.stack_name(identity, name, seated)
         kept = self.closing_stacks.get(name_key(name)) if self.keeps_stacks else None
         return self.params.buy_in if kept is None else min(kept, OPENING_STACK_MAX)
 
@@ -864,7 +874,7 @@ class Admission:
             return request.is_invited  # Only an enrolled node is invited, or forwards requests.
         if roster.knows(Entry.of(applicant)) and not self.is_unattended:
             return True
-        if not applicant.guest or name_key(applicant.nickname) in roster.protected_names:
+        if not applicant.guest or roster.protects(applicant.nickname):
             return False
         if facts.claims_owner(applicant):
             return False
@@ -918,7 +928,7 @@ class Admission:
             return []
         requests, approvals = self.requests(facts), []
         is_full = membership.guest_count >= membership.guests_max
-        removals = (len(membership.removed_guests),)
+        removals, admitted = (len(membership.removed_guests),), set[bytes]()
         # A proposal beyond the limit pushes this node's oldest off the chain. If that applicant
         # still waits, it is proposed again, so only those who have gone lose their places.
         room = membership.requests_max - sum(
@@ -937,6 +947,12 @@ class Admission:
             )
             if has_approved or (is_proposal and room < 1) or not self._is_approved(facts, request):
                 continue
+            # The stack of a person's second device is known only once the first has its seat.
+            if not admitted.isdisjoint(
+                facts.people.devices_of(applicant.identity, applicant.nickname)
+            ):
+                continue
+            admitted.add(applicant.identity)
             room -= is_proposal
             join = request_id(applicant) if approvers else request.envelope
             approvals.append(Admit(join, applicant.opening_stack, applicant.replaces, removals))

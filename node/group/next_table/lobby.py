@@ -183,6 +183,11 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         buy_in = decode_params(terms.params).buy_in
         return self.closing_stacks.get(name_key(name), buy_in) if terms.keeps_stacks else buy_in
 
+    def expected_stacks(self, terms: Terms, founders: Iterable[MemberKeys]) -> dict[bytes, int]:
+        """Return the `expected_stack` of each founder by identity key, also after a rename."""
+        names = self.facts.people.stack_names([(each.identity, each.nickname) for each in founders])
+        return {identity: self.expected_stack(terms, name) for identity, name in names.items()}
+
     def leading_terms(self) -> tuple[Terms, list[bytes]] | None:
         """Return the most widely accepted terms for the next table, and their supporters' keys.
 
@@ -421,7 +426,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         peers = [self.peers[key] for key in click.listed if key != self.identity]
         computers = sorted(click.listed.values(), key=lambda computer: not computer.votes)
         nonces = {key: consent.nonce for key, consent in self.consents.items()}
-        stacks = {c.identity: self.expected_stack(terms, c.member.nickname) for c in computers}
+        stacks = self.expected_stacks(terms, (computer.member for computer in computers))
         barred = {*self.facts.roster.removed_ids}.union(*(peer.removed for peer in peers))
         params = params_for(terms, stacks.values(), tuple(sorted(barred)))
         if params is None or self.out_of_step():
@@ -542,6 +547,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             if member not in draft.members and member.identity not in displaced
         ]
         is_founder = any(member.identity == own.identity for member in draft.members)
+        expected = self.expected_stacks(terms, draft.members)
         signs_move = is_founder and bool(terms.continues)
         for slot, (member, stack) in enumerate(zip(draft.members, draft.stacks, strict=True)):
             name, votes = member.nickname, slot in draft.validators
@@ -556,7 +562,7 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
                     if votes
                     else Text("note_does_not_vote", {"name": name})
                 )
-            if stack not in {stacks.get(member.identity), self.expected_stack(terms, name)}:
+            if stack not in {stacks.get(member.identity), expected[member.identity]}:
                 texts.append(Text("note_stack", {"name": name, "stack": stack}))
         if self.required_click.signed_move not in {None, draft} and not texts:
             texts.append(Text("note_move_interrupted"))

@@ -55,6 +55,11 @@ def show_lobby(lobby: Lobby, *, has_signed: bool) -> tuple[Screen, Agreement]:
     # A click that leaves out the same people again would change nothing.
     is_open = bool(without.difference(left_out)) if without else has_changed
 
+    must_confirm = click is not None and is_open
+    if must_confirm and changes and _awaits_founders(lobby, screen):
+        changes = [*changes, Text("note_latecomer_confirms")]
+    notes = *_notes(lobby, screen), *_latecomer_notes(lobby, screen, must_confirm=must_confirm)
+
     def named(keys: Iterable[bytes]) -> tuple[str, ...]:
         return tuple(sorted(names[key] for key in keys if key in names))
 
@@ -62,9 +67,9 @@ def show_lobby(lobby: Lobby, *, has_signed: bool) -> tuple[Screen, Agreement]:
         shown=screen.id,
         computers=named(computer.identity for computer in screen.computers),
         phones=tuple(phone.name for phone in screen.phones),
-        notes=(*changes, *disputes.values(), *_notes(lobby, screen)),
+        notes=(*changes, *disputes.values(), *notes),
         has_agreed=click is not None,
-        must_confirm=click is not None and is_open,
+        must_confirm=must_confirm,
         waiting_for=named(waiting_for),
         disputed=named(disputed),
         without=named(without),
@@ -77,9 +82,10 @@ def describe_lobby(lobby: Lobby, screen: Screen, host: HostFacts) -> LobbyDescri
     people = {*names, *(phone.name for phone in screen.phones)}
     peers = (lobby.peers.get(computer.identity) for computer in screen.computers)
     removed = {key for peer in peers if peer for key in peer.removed}
+    stacks = lobby.expected_stacks(host.terms, (computer.member for computer in screen.computers))
     return LobbyDescription(
         host.terms, host.seats, screen.computers,
-        tuple(lobby.expected_stack(host.terms, name) for name in names),
+        tuple(stacks[computer.identity] for computer in screen.computers),
         tuple(name for name in lobby.people if name in people),
         tuple(sorted(removed.union(lobby.facts.roster.removed_ids))), screen.phones[:GUESTS_MAX],
     )  # fmt: skip
@@ -160,12 +166,16 @@ def _new_devices(lobby: Lobby, screen: Screen) -> tuple[Entry, ...]:
     A node that joins a lobby may lack the group's results, so it also marks unknown phones.
     """
     people, is_joining = lobby.facts.people, lobby.fixed_host not in {b"", lobby.identity}
+
+    def is_unknown(entry: Entry) -> bool:
+        return not (people.has_name(entry.name) or people.has_row(entry.identity))
+
     computers = (Entry.of(computer.member) for computer in screen.all_computers)
     new = [entry for entry in computers if not lobby.facts.roster.knows(entry)] + [
         entry
         for entry in lobby.devices
         if people.name_of(entry.identity, entry.name) != entry.name
-        or (is_joining and entry.guest and not people.has_name(entry.name))
+        or (is_joining and entry.guest and is_unknown(entry))
     ]
     return tuple(entry for entry in dict.fromkeys(new) if entry.identity != lobby.identity)
 
@@ -271,16 +281,16 @@ def _notes(lobby: Lobby, screen: Screen) -> list[Text]:
     }
     if others and not screen.shows_draft:
         texts.append(Text("note_removed_elsewhere", {"names": tuple(sorted(others))}))
-    return texts + stack_notes(lobby, screen) + _latecomer_notes(lobby, screen)
+    return texts + stack_notes(lobby, screen)
 
 
-def _latecomer_notes(lobby: Lobby, screen: Screen) -> list[Text]:
+def _latecomer_notes(lobby: Lobby, screen: Screen, *, must_confirm: bool) -> list[Text]:
     """Return who joins only after the start, and what that means for this player."""
     if not screen.latecomers:
         return []
     names = tuple(sorted(computer.member.nickname for computer in screen.latecomers))
     texts = [Text("note_latecomers", {"names": names})]
-    if _awaits_founders(lobby, screen):
+    if _awaits_founders(lobby, screen) and not must_confirm:
         texts.append(Text("note_you_are_latecomer"))
     return texts
 
@@ -294,8 +304,10 @@ def stack_notes(lobby: Lobby, screen: Screen) -> list[Text]:
     if (terms := screen.terms) is None or not screen.stacks:
         return []
     stacks, wrong = dict(screen.stacks), []
-    for member in (computer.member for computer in screen.computers):
-        expected = lobby.expected_stack(terms, member.nickname)
+    members = [computer.member for computer in screen.computers]
+    expected_stacks = lobby.expected_stacks(terms, members)
+    for member in members:
+        expected = expected_stacks[member.identity]
         if (stack := stacks.get(member.identity, expected)) != expected:
             wrong.append(
                 Text(

@@ -16,6 +16,7 @@ from node.group.next_table.facts import Facts, OtherTable
 from node.group.next_table.lobby import has_founded_without
 from node.group.next_table.signatures import Signatures
 from node.group.presence import Computer
+from node.group.roster import Entry
 from node.texts import Text, Wording
 from node.views.next_game import OfferView
 from node.views.wording import as_sentence
@@ -220,8 +221,12 @@ def _meeting(facts: Facts, own: Branch, other: Branch, locations: Mapping[bytes,
 def _names_at(facts: Facts, other: OtherTable) -> tuple[str, ...]:
     # The sender can list any names, so add its own, which Remove needs.
     there = (key for key, peer in facts.heard.items() if peer.chain_id == other.branch.chain_id)
-    known = map(facts.known_name, (other.inviter, *there))
-    return tuple(sorted({*facts.heard[other.inviter].online, *known} - {""}))
+    known = {key: name for key in (other.inviter, *there) if (name := facts.known_name(key))}
+    # An approved computer that has another name there is still one person.
+    devices = (Entry.of(facts.heard[key].sender.member) for key in known)
+    listed = {device.name for device in devices if facts.roster.knows(device)}
+    online = {*facts.heard[other.inviter].online} - listed - {""}
+    return tuple(sorted({*online, *known.values()}))
 
 
 def _sentences(facts: Facts, meeting: Meeting) -> tuple[Text, ...]:

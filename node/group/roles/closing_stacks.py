@@ -6,7 +6,6 @@ from node.group.next_table.terms import people_after
 from node.group.open_group import OpenGroup
 from node.group.presence import Terms
 from node.replica.genesis import Descriptor
-from node.replica.names import name_key
 from node.results.people import People
 from node.results.standings import progress
 from node.results.summary import PlayerResult, Summary, summarize
@@ -40,10 +39,12 @@ class ClosingStacks:
     def after(self, terms: Terms) -> Closing:
         """Return what a new game with `terms` takes over, if this one goes no further."""
         players, descriptor = self._players(), self._runtime.table.descriptor
-        stacks = {
-            name_key(self.counts_as(p.identity, p.name) if p.guest else p.name): p.stack
-            for p in players
+        known = self._group.results.people(self._group.id)
+        rows = {  # Founding the next table recognizes its computers.
+            p.identity: self.counts_as(p.identity, p.name) if p.guest else p.name for p in players
         }
+        names = known.stack_names(rows.items())
+        stacks = known.stacks((p.identity, names[p.identity], p.stack) for p in players)
         is_server = self._group.player.unattended is not None  # It names no earlier visitor.
         people = () if is_server else people_after(descriptor, players)
         return Closing(self._before_this_table(terms) | stacks, people)

@@ -208,6 +208,7 @@ class LobbyHost:
             params=decode_params(self._plan.params), roster=group.roster,
             closing_stacks=group.results.closing_stacks(group.id),
             keeps_stacks=self._plan.keeps_stacks, seats=self._plan.seats,
+            people=group.results.people(group.id),
         )  # fmt: skip
 
     async def open_hall(self) -> None:

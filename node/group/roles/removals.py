@@ -5,6 +5,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import islice
 
 import trio
+from msgspec.structs import replace
 
 from consensus.crypto.signing import KeyId, key_id
 from consensus.protocol.validators import faults_tolerated
@@ -70,10 +71,14 @@ class Removals:
             for slot, member in enumerate(membership.members)
             if not member.removed and Entry.of(member).has_name(name)
         ]
-        # A computer that is the table has left its earlier name to a phone.
-        tables = {member.identity for member in membership.members if member.is_table}
-        known = (*earlier_members, *self._roster().entries)
-        devices = [e for e in known if e.has_name(name) and e.identity not in tables]
+        # A member may have left its earlier name to another device, as a table does to a phone.
+        seated = {m.identity for m in membership.members if m.is_table or not m.removed}
+        roster = self._roster()
+        devices = [
+            entry if entry.has_name(name) else replace(entry, name=name)  # One person is listed.
+            for entry in (*earlier_members, *roster.entries)
+            if entry.identity not in seated and roster.belongs_to(entry, name)
+        ]
         devices += (Entry.of(membership.members[slot]) for slot in slots)
         if me in slots:
             raise OperatorError(Text("cannot_remove_self"))

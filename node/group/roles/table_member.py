@@ -168,6 +168,7 @@ class TableMember:
             params=runtime.replica.setup.params, roster=group.roster,
             members=self._present(group.peers.links()), closing_stacks=self._stacks.opening(),
             keeps_stacks=True, counts_as=self._stacks.counts_as,
+            people=group.results.people(group.id),
         )  # fmt: skip
 
     def unapproved(self) -> list[Member]:

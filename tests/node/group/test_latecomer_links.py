@@ -14,6 +14,7 @@ from tests.stress.group_cluster import FRESH_TERMS, GroupNode, seated, settle
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
 JOINS_BY_ITSELF = Text("note_you_are_latecomer")
+MUST_CONFIRM = Text("note_latecomer_confirms")
 each_game = pytest.mark.parametrize("continues", [False, True], ids=["play again", "continue"])
 each_latecomer = pytest.mark.parametrize("late", [4, 5], ids=["shown as founder", "shown as late"])
 
@@ -79,9 +80,12 @@ def test_latecomer_is_asked_at_once_about_a_founder_that_it_has_never_approved(
     forget(node, cy)
     press_without_links(node, cy, continues=continues)
     assert node.agreement.must_confirm
-    assert Text("note_plays_too", {"name": "Cy"}) in node.agreement.notes
+    assert node.agreement.notes[:2] == (Text("note_plays_too", {"name": "Cy"}), MUST_CONFIRM)
+    assert JOINS_BY_ITSELF not in node.agreement.notes
     press(node, continues=continues)
     assert not node.agreement.must_confirm
+    assert JOINS_BY_ITSELF in node.agreement.notes
+    assert MUST_CONFIRM not in node.agreement.notes
     assert_all_move(nodes, [each for each in nodes if each is not node], continues=continues)
 
 
