@@ -125,7 +125,7 @@ class LobbyHost:
         self._stored: StoredLobby | None = None
         self._last_table = last_table_id(group.player.data_dir)
         self._until_closed = trio.CancelScope()
-        self.elsewhere = Elsewhere(group, lambda place: place.kind == "lobby" or place.is_busy)
+        self.elsewhere = Elsewhere(group, _competes_with_lobby)
         self._leaves_for: Place | None = None
         self._has_internet = trio.Event()
         if internet is not None:
@@ -406,6 +406,12 @@ async def host_table(
     if isinstance(table, Table) and player.unattended is None:
         describe_table(table.descriptor, notices)
     return table
+
+
+def _competes_with_lobby(place: Place) -> bool:
+    """Return True for another lobby, and for a game that is more than one player's leftover."""
+    is_new_game = place.playing > 0 and place.recency > 0  # One computer may serve many phones.
+    return place.kind == "lobby" or place.is_busy or is_new_game
 
 
 def _host_internet(

@@ -354,12 +354,20 @@ async def test_host_keeps_the_lobby_if_the_other_has_closed(apps: Apps) -> None:
     await ben.start_game(anna, cy)
 
 
-async def test_host_is_offered_the_game_that_the_other_lobby_has_started(apps: Apps) -> None:
+@pytest.mark.parametrize("computers_there", [1, 2])
+async def test_host_is_offered_the_game_that_the_other_lobby_has_started(
+    apps: Apps, computers_there: int
+) -> None:
     anna, ben, cy = await two_lobbies(apps)
-    await ben.start_game(cy)
+    if computers_there == 1:
+        await go_home(cy)
+        await names_in_lobby(ben, 1)
+        await ben.start_game()
+    else:
+        await ben.start_game(cy)
     place = await place_of(anna, "game")
     assert not await anna.call("app/join-group", {"id": place["id"]})
-    await ben.wait_for_view(lambda view: view["join_requests"] or len(view["players"]) == 3)
+    await ben.wait_for_view(lambda v: v["join_requests"] or len(v["players"]) > computers_there)
 
 
 async def test_player_whose_host_has_quit_is_told_and_is_offered_the_other_lobby(
