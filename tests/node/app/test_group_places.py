@@ -198,11 +198,19 @@ async def test_latest_game_is_listed_before_unfinished_ones(apps: Apps) -> None:
     assert not shown["last_table"]  # Nobody else can be there.
 
 
-async def test_game_that_the_others_have_finished_cannot_be_resumed(apps: Apps) -> None:
-    *others, dev = players = await start(apps, "anna", "ben", "cy", "dev")
+@pytest.mark.parametrize("names", [("anna",), ("anna", "ben")], ids=["alone", "two"])
+async def test_game_that_the_others_have_continued_and_finished_cannot_be_resumed(
+    apps: Apps, names: tuple[str, ...]
+) -> None:
+    *others, dev = players = await start(apps, *names, "dev")
     await start_table(*players)
     await roll_once(*players)
     old, group = await chain_of(dev), await go_home(dev)
+    for app in others:
+        await app.wait_for_view(lambda view: view["next_game"]["is_suggested"])
+        await app.call("next-game", {})
+    for app in others:
+        await app.wait_for_view(lambda view: view["chain"] != old and not view["quorum_shortfall"])
     await end_game(*others)
     await go_home(*others)
     await others[0].open_lobby(group=group)
