@@ -152,7 +152,8 @@ def verify_result(result: Result, verify: Verify) -> ProvedState | str:
     """
     try:
         proved = read_evidence(result.evidence, verify)
-        if replace(result_of(proved), evidence=result.evidence, follows=result.follows) != result:
+        right = replace(result_of(proved), evidence=result.evidence, follows=result.follows)
+        if result not in (right, replace(right, restored=())):  # Release 0.6.0 listed none.
             return "the summary does not follow from the evidence"
     except (DecodeError, MissingError, RefutedError) as error:
         return f"invalid evidence: {error}"

@@ -109,6 +109,7 @@ class People:
     ) -> None:
         """Assign the names in `results`, which are the group's own and counted results."""
         self._me, self._aliases = own_identity(results), dict(labels.aliases)
+        self._restored = {held.summary.chain_id: {*held.result.restored} for held in results}
         games = games_of(results)
         first_tables = [tables[0] for tables in games]  # A continued game keeps its first place.
         starts = GameOrder(first_tables, first_tables)
@@ -324,6 +325,7 @@ class People:
             self._shown(self._aliases.get(key) or self.name_of(key, name, summary.game))
             for key, name in ((player.identity, player.name) for player in summary.players)
         ]
+        self._follow_restored_seats(summary, names)
         taken = {*map(name_key, names)}
         for slot, player in enumerate(summary.players):
             home = self._homes.get(player.identity)
@@ -333,6 +335,19 @@ class People:
                 names[slot] = names[slot] if name_key(owner) in taken else owner
         players = zip(summary.players, names, strict=True)
         return replace(summary, players=tuple(replace(p, name=name) for p, name in players))
+
+    def _follow_restored_seats(self, summary: Summary, rows: list[str]) -> None:
+        """Give each restored seat one row, so that a game has the same winner on every computer.
+
+        The new key is not recognized by that. It gets neither a stack nor the row in a later game.
+        """
+        restored = self._restored.get(summary.chain_id, ())
+        latest: dict[str, str] = {}
+        for slot, player in enumerate(summary.players if restored else ()):
+            key = name_key(player.name)
+            if slot in restored and player.identity not in self._aliases:
+                rows[slot] = latest.get(key, rows[slot])
+            latest[key] = rows[slot]
 
     def _shown(self, row: str) -> str:
         """Return the newest name of a row, unless the player has chosen one of the others."""

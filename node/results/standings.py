@@ -366,7 +366,9 @@ def standings(summaries: Sequence[Summary], decided: Collection[bytes] = ()) -> 
             name = player.name
             key = name_key(name)
             has_watched = summary.game in ended and (summary.game, key) not in bettors
-            if has_watched or not player.has_played:
+            # A restored seat's new key belongs to its row, even if that key never bets.
+            is_restored = player.guest and (summary.game, key) in previous
+            if has_watched or not (player.has_played or is_restored):
                 continue
             row = rows.get(key, PlayerStanding(name=name))
             before, previous[summary.game, key] = previous.get((summary.game, key)), player
@@ -374,7 +376,7 @@ def standings(summaries: Sequence[Summary], decided: Collection[bytes] = ()) -> 
             rows[key] = PlayerStanding(
                 name=name,
                 devices=tuple(dict.fromkeys((*row.devices, player.identity.hex()))),
-                color=player.color,
+                color=player.color if player.has_played else row.color,
                 games=row.games + (before is None),
                 rebuys=row.rebuys + max(0, player.rebuys - (before.rebuys if before else 0)),
                 bought_in=bought_in,

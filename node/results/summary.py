@@ -15,6 +15,7 @@ from node.game.cash_out import cash_out
 from node.game.params import PLAYERS_MAX
 from node.game.session import Phase
 from node.replica.genesis import ORIGINS_MAX, Descriptor, chain_id_of, colors_of
+from node.replica.names import name_key
 from node.replica.state import ChainState
 
 ENTRIES_MAX = PLAYERS_MAX
@@ -163,6 +164,8 @@ class Result(Record, frozen=True):
         origins: The chain id and height of each of `Descriptor.origins`.
         follows: The id and height of the group's latest other games, as a node at the table knew
             them at this block. The evidence does not prove them. See `GameOrder`.
+        restored: The slots of the guests who took over the seat of their latest earlier namesake.
+            A result that release 0.6.0 has stored lists none.
     """
 
     summary: Summary
@@ -170,6 +173,7 @@ class Result(Record, frozen=True):
     match: Match = Match.NONE
     origins: Annotated[tuple[tuple[Bytes32, Uint], ...], msgspec.Meta(max_length=ORIGINS_MAX)] = ()
     follows: Follows = ()
+    restored: Annotated[tuple[Uint, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
 
 
 def summary_id(summary: Summary) -> Digest:
@@ -184,7 +188,14 @@ def result_at(descriptor: Descriptor, state: ChainState, evidence: bytes = b"") 
         is_finished = state.membership.has_ended and game.clock.is_over(game.params)
         match = Match.FINISHED if is_finished else Match.UNFINISHED
     origins = tuple((origin.chain_id, origin.height) for origin in descriptor.origins)
-    return Result(summarize(descriptor, state), evidence, match, origins)
+    members = state.membership.members
+    restored = tuple(
+        slot
+        for slot, member in enumerate(members)
+        for old in member.replaces
+        if name_key(members[old].nickname) == name_key(member.nickname)
+    )
+    return Result(summarize(descriptor, state), evidence, match, origins, restored=restored)
 
 
 def summarize(descriptor: Descriptor, state: ChainState) -> Summary:

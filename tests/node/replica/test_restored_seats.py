@@ -19,16 +19,18 @@ from node.game.sicbo.rules import SicboBet
 from node.game.state import GameState
 from node.game.versions import KNOWN_RULES
 from node.proofs.replay import replay
-from node.replica.membership import Admit
+from node.replica.membership import Admit, EndGame
 from node.replica.state import ChainContext, start_state
-from node.results.standings import standings
-from node.results.summary import summarize
+from node.results.people import People
+from node.results.report import build_report
+from node.results.standings import Decision, HeldResult, Source, standings
+from node.results.summary import result_at, summarize
 from node.terminal.table_text import describe_changes, render_table
 from node.views.crowd import totals_of
 from node.views.restored import bets_in_play
 from tests.harness.data_dirs import chain_of_records
 from tests.node.game.tables import GameHarness, sitting_out
-from tests.node.moving_game import BEN, CARLA
+from tests.node.moving_game import ANNA, BEN, CARLA
 from tests.node.proof_commands import Commands
 from tests.node.replica.executions import ExecutionHarness
 from tests.node.replica.memberships import signed_join
@@ -237,3 +239,20 @@ def test_bets_follow_a_seat_that_is_restored_before_and_after_a_continue(cli):
     assert not any(bet["came_down"] for bet in bets)
     assert net + sum(bet["won"] for bet in bets) == gina.view().players[-1].net == row_of(gina).net
     cli.json("verify")
+
+
+@pytest.mark.parametrize("version", KNOWN_RULES)
+def test_computer_that_approved_nothing_has_one_row_but_does_not_recognize_the_key(version):
+    gina = with_point(version)
+    gina.restore()
+    play_out(gina)
+    for host in ANNA, BEN:
+        gina.game.act(host, EndGame())
+    result = result_at(gina.game.table.descriptor, gina.final)
+    assert result.restored == (gina.slot,)
+    (row,) = (row for row in build_report([], result).game.players if "Gina" in row.name)
+    shown, key = gina.view().players[-1], gina.key.public_key
+    assert (row.name, row.net, row.color) == ("Gina", shown.net, shown.color)
+    assert (row.place > 0, row.devices[-1]) == (True, key.hex())
+    held = HeldResult(bytes(32), result, Source.VERIFIED, Decision.NONE, b"")
+    assert People([held]).name_of(key, "Gina") != "Gina"
