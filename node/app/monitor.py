@@ -121,7 +121,7 @@ async def _log_warnings(table: OpenTable) -> None:
         for text in questions:
             if text and text not in last:
                 log.info("question text=%s", text, extra=RECORDED)
-        offline = view.offline if view.quorum_shortfall else ()
+        offline = view.offline + view.elsewhere if view.quorum_shortfall else ()
         if offline and offline != last_offline:
             missing = view.quorum_shortfall
             log.warning("no quorum missing=%d offline=%s", missing, join_names(offline))

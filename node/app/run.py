@@ -51,7 +51,7 @@ from node.terminal.console import (
     tell,
     tell_secret,
 )
-from node.terminal.lobby import attend_lobby
+from node.terminal.lobby import play
 from node.terminal.status_text import QUIT_STOPS_NODE, QuitTexts
 from node.views.wording import as_sentence
 from transport.base import Address
@@ -181,7 +181,7 @@ async def run_node(
                 nursery.start_soon(at_table)
             await _start_servers(node, servers, options, nursery)
             if read is not None:
-                await run_terminal(Control(node), read, QUIT_STOPS_NODE)
+                await play(Control(node), read, QUIT_STOPS_NODE)
                 node.go_home()
         await node.wait_stopped()
 
@@ -387,8 +387,7 @@ async def _play_remotely(client: ControlClient, read: Keyboard, quit_texts: Quit
     try:
         async with client, trio.open_nursery() as nursery:
             await nursery.start(_print_remote_notices, client)
-            if await attend_lobby(client, read):
-                await run_terminal(client, read, quit_texts)
+            await play(client, read, quit_texts)
             has_quit = True
             nursery.cancel_scope.cancel()
     except* NodeEndedError:

@@ -79,7 +79,7 @@ def _table_problem(table: OpenTable) -> str:
     if max(waited_ms, 1000 * table.member.stall.stalled_seconds) < STALL_MS:
         return ""
     reason = "voting is suspended" if runtime.is_suspended else diagnosis.player
-    shortfall, _ = absent_validators(runtime)
+    shortfall, *_ = absent_validators(runtime)
     if shortfall or runtime.is_suspended:
         return f"the table is stuck ({reason}): reconnect its computers, or run {_CONTINUE}"
     # After an outage, the wait is already long when the quorum is back and starts to vote.

@@ -210,6 +210,8 @@ def _status_text(status: dict[str, Any], table: Table) -> str:
 
 def link_text(peer: Mapping[str, Any]) -> str:
     """Describe the link to a peer: its transport, address, round-trip time and packet loss."""
+    if peer.get("is_elsewhere"):  # A node of an earlier release may answer.
+        return f"{peer['name']} is at another table or in a lobby"
     if not peer["transport"]:
         return f"{peer['name']} is not connected"
     if peer["transport"] in {"forwarded", BROKER_PATH}:
@@ -231,7 +233,8 @@ def _node_text(live: dict[str, Any] | None) -> str:
     if removers := live["next_game"]["removed_by"]:
         texts.append(removed_text(removers))
     elif live["quorum_shortfall"]:
-        texts.append(waiting_text(live["quorum_shortfall"], live["offline"]))
+        absent = live["offline"], live.get("elsewhere", ())
+        texts.append(waiting_text(live["quorum_shortfall"], *absent))
     if live["clock"]:
         texts.append(as_sentence(live["clock"]))
     return " ".join(["running.", *texts] if texts else ["running"])

@@ -23,9 +23,11 @@ from node.group.autopilot.reasons import AutoReason
 from node.group.join_requests import JoinRequestHandler
 from node.group.next_table.commands import Agree, Command
 from node.group.next_table.effects import (
+    CountResult,
     Effect,
     LogTransition,
     ReopenTable,
+    ReportEndlessStep,
     ReportFailedJoin,
     StoreFoundedTable,
     StoreJoinedTable,
@@ -34,7 +36,15 @@ from node.group.next_table.effects import (
 from node.group.next_table.lobby import Screen
 from node.group.next_table.machine import NextTable
 from node.group.next_table.situation import Situation
-from node.group.next_table.states import Agreed, Joining, Moved, Signed, State, Syncing
+from node.group.next_table.states import (
+    Agreed,
+    Following,
+    Joining,
+    Moved,
+    Signed,
+    State,
+    Syncing,
+)
 from node.group.open_group import OpenGroup, Role
 from node.group.presence import Terms
 from node.group.presence_sender import PresenceSender
@@ -44,6 +54,7 @@ from node.group.seat_request import SeatRequest
 from node.group.signature_store import SignatureStore
 from node.group.stored_tables import make_current, store_admitted, store_new_table
 from node.network.address_book import FOUNDING_MS, AddressBook, load_address_book
+from node.network.invite import Invite
 from node.network.mesh import PAUSE_FACTOR
 from node.recording.quotes import RECORDED, Anonymous
 from node.replica.genesis import NONCE_BYTES, chain_id_of
@@ -122,6 +133,12 @@ class Driver:
         return state.table if isinstance(state, Moved) and self._failure is None else None
 
     @property
+    def next_lobby(self) -> Invite | None:
+        """The invite of the lobby for which the player leaves this table, or None."""
+        state = self.machine.state
+        return state.invite if isinstance(state, Following) and self._failure is None else None
+
+    @property
     def has_met_copy(self) -> bool:
         """True if a link or a vote has shown that another program is using this node's key.
 
@@ -152,6 +169,18 @@ class Driver:
             return table
         finally:
             self._is_closed = True
+
+    async def run_at_table(self) -> None:
+        """Like `run`, but also return once the player has chosen `next_lobby`."""
+        async with trio.open_nursery() as nursery:
+
+            async def end_at_lobby() -> None:
+                await self.stepped.wait_for(lambda _: self.next_lobby)
+                nursery.cancel_scope.cancel()
+
+            nursery.start_soon(end_at_lobby)
+            await self.run()
+            nursery.cancel_scope.cancel()
 
     def _is_awaited(self) -> bool:
         """Return True if this node has founded a table at which a linked founder is not yet."""
@@ -256,6 +285,11 @@ class Driver:
                 self._store_joined(effect)
             case ReopenTable(table):
                 make_current(self.group.player.data_dir, table)
+            case CountResult(result):
+                with suppress(OperatorError):  # A later result has replaced it, and awaits a click.
+                    self.group.results.decide(result.hex()[:ID_CHARS], counts=True)
+            case ReportEndlessStep(state, reason):
+                log.error("next table does not settle state=%s reason=%s", _name_of(state), reason)
             case ReportFailedJoin(problem):
                 log.warning("cannot join the group's other table reason=%s", problem)
                 if self.situation.has_company:  # A running table has no dialog that could show it.
@@ -285,7 +319,7 @@ class Driver:
         group.recognize(screen.new if has_owner else ())
 
     def _store_joined(self, joined: StoreJoinedTable) -> None:
-        """Store a running table, and count the result that came with its offer."""
+        """Store a running table that has admitted this node."""
         group, table, offer, own = self.group, joined.table, joined.offer, self._role.own
         data_dir = group.player.data_dir
         if joined.screen is not None:
@@ -296,9 +330,6 @@ class Driver:
         store_admitted(data_dir, table, joined.members, own, internet=group.next_internet)
         identity = group.player.keys.identity
         self._address_book(table).announce(identity, own.addresses, wall_clock_ms())
-        if offer is not None and offer.result:
-            with suppress(OperatorError):  # A later result has replaced it, and awaits a click.
-                group.results.decide(offer.result.hex()[:ID_CHARS], counts=True)
 
     def _address_book(self, table: Table) -> AddressBook:
         table_dir = self.group.player.data_dir.table_dir(table.chain_id)

@@ -341,6 +341,10 @@ class Peers:
         await self._closed.wait_for(lambda _: not self._group_links(identity))
         return had_link
 
+    def is_linked(self, identity: bytes) -> bool:
+        """Return True if the peer `identity` has a group link that has delivered its status."""
+        return any(peer.presence is not None for peer in self._group_links(identity))
+
     def _group_links(self, identity: bytes) -> list[Peer]:
         return [peer for peer in self if peer.link.peer == identity and not peer.is_member]
 

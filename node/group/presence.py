@@ -294,6 +294,9 @@ class Presence(Record, frozen=True):
         cluster: Present if the node has a cluster secret.
         voided: The ids of the tables of its game whose signatures the node has voided.
         has_admitted: For a recipient at another table, 1 if it is a member of `table`.
+        at_results: If the game of `table` is over and the recipient is on the sender's roster, the
+            names of the sender and of the computers that are linked to it there.
+        awaits: The id of another game's finished table whose next game the node could found.
     """
 
     sender: Computer
@@ -322,6 +325,8 @@ class Presence(Record, frozen=True):
     cluster: Annotated[tuple[ClusterStatus, ...], _OPTIONAL] = ()
     voided: Annotated[tuple[Bytes32, ...], Meta(max_length=VOIDED_MAX)] = ()
     has_admitted: Bit = 0
+    at_results: Annotated[tuple[Text, ...], _PER_FOUNDER] = ()
+    awaits: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
 
 
 def presence_frame(presence: Presence) -> bytes:
@@ -341,6 +346,7 @@ def parse_presence(frame: bytes, sender: bytes) -> Presence:
     if presence.sender.identity != sender:
         raise DecodeError("the presence is that of another node")
     computers, names = [presence.sender], [*presence.online, *presence.dealers]
+    names += presence.at_results
     names += (name for answer in presence.answer for name in answer.name)
     for lobby in presence.hosted:
         computers += lobby.computers

@@ -7,6 +7,8 @@ The life cycle has these stages:
     AtHome --resume------------------------+       ^------------+
                                                     the next game
 
+The offer of a lobby leads from `AtTable` back to `Joining`.
+
 `go_home` and every failure lead back to `AtHome`. A node that has no Home screen to show goes to
 `Stopped` instead. The time from leaving `AtHome` until the return is called an activity.
 """
@@ -506,7 +508,12 @@ class Node:
             if unattended is not None:
                 await _free_last_table(opened)
             await opened.runtime.ended.wait()
-        return opened.driver.next_table, opened.is_seated
+        if (invite := opened.driver.next_lobby) is None:
+            return opened.driver.next_table, opened.is_seated
+        self.notices.clear()
+        self._enter(Joining(None, Text("progress_looking")))
+        found = await self._follow(group, invite, may_resume=True)
+        return found, opened.is_seated or self.options.takes_seat
 
     # What the node owns.
 

@@ -20,6 +20,10 @@ class GroupLinks(Protocol):
         """
         ...
 
+    def is_linked(self, identity: bytes, /) -> bool:
+        """Return True if this peer has a group link that has delivered its status."""
+        ...
+
     async def serve(self, link: Link, /) -> object:
         """Run a group link until it ends. The caller closes it."""
         ...
@@ -43,6 +47,10 @@ class NoGroupLinks:
 
         No peer is therefore exempt from the limit on the number of links to strangers.
         """
+        return False
+
+    def is_linked(self, _identity: bytes) -> bool:
+        """Return False, because this stand-in has no links."""
         return False
 
     async def serve(self, _link: Link) -> None:

@@ -449,6 +449,11 @@ class Mesh:
             peer.channel is not None or peer.identity == self._credentials.identity
         )
 
+    def is_elsewhere(self, slot: int) -> bool:
+        """Return True if the member in `slot` is linked, but at another table or in a lobby."""
+        peer = self._peers.get(slot)
+        return peer is not None and not peer.channel and self._group_links.is_linked(peer.identity)
+
     def is_slow(self, slot: int) -> bool:
         """Return True if the path to the member in `slot` is slow. See `PeerState.is_slow`."""
         return slot in self._peers and self._peers[slot].is_slow
@@ -463,6 +468,7 @@ class Mesh:
         return PeerStatus(
             name=peer.name,
             up=self.is_up(peer.index),
+            is_elsewhere=self.is_elsewhere(peer.index),
             remote="" if channel is None else channel.link.remote,
             transport="punched" if channel is not None and channel.is_punched else path.name,
             round_trip_ms=round(path.round_trip * 1000),

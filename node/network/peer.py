@@ -51,6 +51,8 @@ class PeerStatus(msgspec.Struct, frozen=True, kw_only=True):
 
     name: str
     up: bool
+    is_elsewhere: bool = False
+    """True if the peer is linked, but is at another table or in a lobby. `up` is then False."""
     remote: str
     transport: str
     """`tcp`, `udp`, `punched` (hole-punched UDP), `bluetooth`, `forwarded` (through a member),

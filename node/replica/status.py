@@ -30,6 +30,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
         has_waited_long: True if an action has waited long for a final block.
         is_timer_stuck: True if a game timer has long expired, but not by the blocks' time.
         is_connected: Returns True if this node has a link to a slot. None if unknown.
+        is_elsewhere: Returns True if a slot is linked, but not at this table. None if unknown.
     """
 
     halted: str
@@ -45,6 +46,7 @@ class ReplicaStatus(msgspec.Struct, frozen=True, kw_only=True):
     has_waited_long: bool = False
     is_timer_stuck: bool = False
     is_connected: Callable[[int], bool] | None = None
+    is_elsewhere: Callable[[int], bool] | None = None
 
     @property
     def validator_slots(self) -> tuple[int, ...]:

@@ -4,11 +4,23 @@ import trio
 
 from node.control.commands import QUIT_WORDS
 from node.control.control import NodeAccess
-from node.errors import ErrorCode, OperatorError
+from node.errors import ErrorCode, NoTableError, OperatorError
 from node.runtime.events import StageChanged
-from node.terminal.console import Keyboard, print_answer, tell
+from node.terminal.console import Keyboard, print_answer, run_terminal, tell
 from node.terminal.script import run_line
+from node.terminal.status_text import QuitTexts
 from node.views.wording import as_sentence
+
+
+async def play(node: NodeAccess, read: Keyboard, quit_texts: QuitTexts) -> None:
+    """Run the terminal UI in the node's lobbies and at its tables, as `run_terminal` does."""
+    while await attend_lobby(node, read):
+        try:
+            return await run_terminal(node, read, quit_texts)
+        except NoTableError as error:
+            if error.code != ErrorCode.UNAVAILABLE:  # Otherwise the node has gone to a lobby.
+                raise
+    return None
 
 
 async def attend_lobby(node: NodeAccess, read: Keyboard) -> bool:

@@ -214,7 +214,7 @@ async def _approval_outcome(node: NodeAccess, before: JoinRequestView) -> str:
     if (request := request_in(view)) is not None:
         text = f"You approved {name}, who has {request.approvals} of {request.needed} approvals."
         if view.quorum_shortfall:
-            return f"{text} {waiting_text(view.quorum_shortfall, view.offline)}"
+            return f"{text} {waiting_text(view.quorum_shortfall, view.offline, view.elsewhere)}"
         return text
     if before.key not in view.member_keys:
         raise OperatorError(f"{name} is no longer waiting to join")
@@ -227,6 +227,9 @@ async def _next_game_outcome(node: NodeAccess, command: NextGame, before: TableV
     Raises:
         OperatorError: The player's agreement was withdrawn, or must be given again.
     """
+    offer = before.offer if command.action == "continue" and not command.offer else None
+    if offer is not None and offer.kind == "lobby":
+        return f"You are on the way to the lobby of {join_names(offer.names)}."
 
     def is_waiting(view: TableView) -> bool:
         if view.chain != before.chain:
@@ -235,12 +238,15 @@ async def _next_game_outcome(node: NodeAccess, command: NextGame, before: TableV
 
     view = await _wait(node, lambda view: not is_waiting(view))
     if view.chain != before.chain:
+        if offer is not None and offer.kind == "stored":
+            return "You are back at your table of their game."
         takes_offer = command.offer or command.action == "start"
         is_new = command.action == "new" or (takes_offer and before.next_game.terms)
         if is_new or not before.next_game.consequences:
             return "The next game has started."
         return " ".join(("The game continues at a new table.", *table_notices(view)))
     text = str(view.offer_text) or view.next_game.text or turn_text(view)
-    if view.next_game.is_possible and command.action != "cancel" and not is_waiting(view):
+    is_done = command.action == "cancel" or (offer is not None and offer.kind == "next_game")
+    if view.next_game.is_possible and not (is_done or is_waiting(view)):
         raise OperatorError(text)
     return text

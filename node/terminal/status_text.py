@@ -218,14 +218,19 @@ def removed_text(removers: Sequence[str]) -> str:
     return f"{join_names(removers)} removed you from the group."
 
 
-def waiting_text(waits_for: int, away: Sequence[str]) -> str:
+def waiting_text(waits_for: int, away: Sequence[str], elsewhere: Sequence[str] = ()) -> str:
     """Return the message that the table waits for `waits_for` more validators (PROTOCOL 5).
 
     This node has no link to the players in `away`. They may well be online, as after its restart.
+    Those in `elsewhere` are linked, but not at this table.
     """
     needed = plural(waits_for, "more voting player")
-    verb = "is" if len(away) == 1 else "are"
-    return f"Waiting for {needed}: {join_names(away)} {verb} not connected."
+    reasons = (
+        f"{join_names(names)} {'is' if len(names) == 1 else 'are'} {state}"
+        for names, state in ((away, "not connected"), (elsewhere, "no longer at this table"))
+        if names
+    )
+    return f"Waiting for {needed}: {', and '.join(reasons)}."
 
 
 def waiting_changes(before: TableView, after: TableView) -> list[str]:
@@ -246,7 +251,7 @@ def waiting_changes(before: TableView, after: TableView) -> list[str]:
         if after.quorum_shortfall and not (
             after.next_game.has_agreed or after.next_game.removed_by
         ):
-            messages.append(waiting_text(after.quorum_shortfall, after.offline))
+            messages.append(waiting_text(after.quorum_shortfall, after.offline, after.elsewhere))
         elif before.quorum_shortfall and not after.quorum_shortfall:
             messages.append("Enough players are connected again. Play resumes.")
     if after.next_game.text not in {"", before.next_game.text}:

@@ -170,10 +170,10 @@ def turn_text(view: TableView) -> str:
         return removed_text(removers)
     if view.ended:
         return MATCH_OVER if view.match and view.match.is_over else GAME_OVER
-    if view.quorum_shortfall and view.offer:  # Those who are offline here may be at that table.
+    if view.quorum_shortfall and (view.offer or view.next_game.is_over):
         return "Play at this table has stopped."
     if view.quorum_shortfall:
-        return waiting_text(view.quorum_shortfall, view.offline)
+        return waiting_text(view.quorum_shortfall, view.offline, view.elsewhere)
     if view.paused and (view.betting or view.session < 0):
         return as_sentence(pause_text(view.paused_by))
     if view.early_roll is not None:

@@ -530,6 +530,7 @@ def _no_quorum_connected(status: ReplicaStatus) -> Diagnosis | None:
         player=(
             f"waiting for {_names(status, offline)}: {q} of {n} nodes must be online and "
             f"{connected} {'is' if connected == 1 else 'are'} connected"
+            f"{_elsewhere_note(status, offline)}"
         ),
         developer=(
             f"{_idle_text(status)}; need {q} for the next block, "
@@ -563,6 +564,8 @@ def _waiting_for_player(status: ReplicaStatus) -> Diagnosis:
     subject = "a player"
     if slot is not None and status.final.membership.members[slot].guest:
         subject = f"{status.names[slot]}, who plays from a browser"
+    elif slot is not None and _elsewhere(status, [slot]):
+        subject = f"{status.names[slot]}, who is not at this table"
     elif slot is not None and _offline(status, [slot]):
         subject = f"{status.names[slot]}, who is not connected to this node"
     return Diagnosis(
@@ -607,5 +610,16 @@ def _offline(status: ReplicaStatus, slots: Sequence[int]) -> tuple[int, ...]:
 
 def _disconnected_note(status: ReplicaStatus, slots: Sequence[int]) -> str:
     """Return a parenthesized list of the given members that are known to be disconnected."""
-    offline = _offline(status, slots)
-    return f" (not connected to this node: {_names(status, offline)})" if offline else ""
+    offline = [slot for slot in _offline(status, slots) if not _elsewhere(status, [slot])]
+    note = f" (not connected to this node: {_names(status, offline)})" if offline else ""
+    return note + _elsewhere_note(status, slots)
+
+
+def _elsewhere(status: ReplicaStatus, slots: Sequence[int]) -> tuple[int, ...]:
+    """Return those of the members in `slots` that are linked, but not at this table."""
+    return tuple(slot for slot in slots if status.is_elsewhere and status.is_elsewhere(slot))
+
+
+def _elsewhere_note(status: ReplicaStatus, slots: Sequence[int]) -> str:
+    elsewhere = _elsewhere(status, slots)
+    return f" (at another table or in a lobby: {_names(status, elsewhere)})" if elsewhere else ""

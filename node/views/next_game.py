@@ -4,6 +4,7 @@ The agreement is specified in PROTOCOL 15.4.
 """
 
 from collections.abc import Sequence
+from typing import Literal, TypeAlias
 
 import msgspec
 from msgspec.structs import replace
@@ -17,9 +18,11 @@ _WAIT_OR_END = (
 )
 _VOTER_NOTES = "note_house", "note_voters"
 
+OfferKind: TypeAlias = Literal["table", "lobby", "stored", "next_game"]
+
 
 class OfferView(msgspec.Struct, frozen=True):
-    """Another table at which this player's group is playing, and which the player can ask to join.
+    """Another table or a lobby at which this player's group is, and to which the player can follow.
 
     Attributes:
         names: The players whose computers are at that table.
@@ -27,7 +30,11 @@ class OfferView(msgspec.Struct, frozen=True):
         is_finished: The table has finished this player's game, and joining shows its result.
         discards: Joining discards what this player's table has played since the game split.
         is_smaller: The table has fewer of the game's computers than this player's.
-        is_asking: This node waits to be admitted there.
+        is_asking: This node waits to be admitted there, or for their next game to start.
+        kind: What accepting does. `table` asks for a seat, and `lobby` enters a lobby. `stored`
+            reopens this player's own table of their game. With `next_game`, they have finished
+            another game, and the player takes part in the next one.
+        result: The id of the verified result with which this player's game has ended, or "".
     """
 
     names: tuple[str, ...]
@@ -36,15 +43,27 @@ class OfferView(msgspec.Struct, frozen=True):
     discards: bool = False
     is_smaller: bool = False
     is_asking: bool = False
+    kind: OfferKind = "table"
+    result: str = ""
 
     @property
     def text(self) -> str:
         """The sentences that offer this table to a player in the terminal."""
         names = join_names(self.names)
         if self.is_asking:
-            return f"Waiting for {names} to let you in."
-        news = f"{names} {'finished the game' if self.is_finished else 'continued'} without you."
-        action = "accept the result" if self.is_finished else "rejoin"
+            awaited = "start the next game" if self.kind == "next_game" else "let you in"
+            return f"Waiting for {names} to {awaited}."
+        match self.kind:
+            case "lobby":
+                news, action = f"{names} opened a lobby for the next game.", "go there"
+            case "stored":
+                news, action = f"{names} went to another of your games.", "go there"
+            case "next_game":
+                news, action = f"{names} finished another game.", "take part in the next one"
+            case "table" if self.is_finished:
+                news, action = f"{names} finished the game without you.", "accept the result"
+            case _:
+                news, action = f"{names} continued without you.", "rejoin"
         advice = f"Type `continue` to {action}, or `cancel` to decline."
         return " ".join((news, *map(str, self.terms), advice))
 
@@ -56,9 +75,13 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
 
     Attributes:
         is_possible: The table has ended or is stalled, so `continue` and `new game` are accepted.
-        reason: A sentence on why the table is stuck, why it ended although nobody chose to end it,
-            or who has opened a lobby for the next game. Otherwise "".
-        absent: The validators to which this node has no link.
+        reason: A sentence on why the table is stuck, or why it ended although nobody chose to end
+            it. Otherwise "".
+        absent: The validators that are not linked at this table.
+        elsewhere: The validators that are linked, but are at another table or in a lobby.
+        is_over: The table has not ended, but others have finished its game, or the player has left
+            it for their next one.
+        result: With `is_over`, the id of the result that has ended the game, if there is one.
         declined: The players at another table, which the node's owner has declined to join.
         removed_by: Those who have removed the node's owner from the group, if nobody else is left
             to play with. No next game is offered then.
@@ -81,6 +104,9 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
     is_possible: bool = False
     reason: Wording = ""
     absent: tuple[str, ...] = ()
+    elsewhere: tuple[str, ...] = ()
+    is_over: bool = False
+    result: str = ""
     declined: tuple[str, ...] = ()
     removed_by: tuple[str, ...] = ()
     offer: str = ""
@@ -104,15 +130,16 @@ class NextGameView(Agreement, frozen=True, kw_only=True):
         return bool(self.terms and self.consequences)
 
     @property
-    def has_lobby(self) -> bool:
-        """True if `reason` says that another player has opened a lobby for the next game."""
-        return isinstance(self.reason, Text) and self.reason.code == "next_has_lobby"
-
-    @property
     def is_agreed(self) -> bool:
         """True if the player has agreed to the next game, and need not act again to start it."""
         is_blocked = self.must_confirm or self.disputed or self.lacks_game
         return self.is_possible and self.has_agreed and not is_blocked
+
+
+def ending_texts(winners: tuple[str, ...]) -> tuple[Text, ...]:
+    """Return the sentences on a game that has ended in the player's absence."""
+    won = [Text("offer_winners", {"names": winners, "count": len(winners)})] if winners else []
+    return Text("offer_ended"), *won
 
 
 def with_consequences(
@@ -126,6 +153,8 @@ def with_consequences(
     texts = [Text("move_has_left")] if has_left and not view.has_agreed else []
     if view.declined:
         texts.append(Text("move_declined"))
+    elif view.elsewhere:
+        texts.append(Text("move_elsewhere", {"names": view.elsewhere}))
     elif view.is_minority:
         texts.append(Text("move_minority"))
     if view.is_roll_held:
@@ -166,10 +195,6 @@ def next_game_text(view: NextGameView) -> str:
     Depending on `view`, it suggests the command `continue`, shows what other players propose, or
     lists those who have yet to agree.
     """
-    if view.has_lobby:
-        rest = next_game_text(replace(view, reason="")) if view.offer else ""
-        return f"{view.reason} Type `quit`, and run `bitcraps join INVITE`. {rest}".rstrip()
-    absent = join_names(view.absent)
     notes = "".join(f"{note} " for note in (*view.consequences, *view.notes))
     if view.lacks_game or (view.is_roll_held and not view.offer):
         return f"{notes}{_WAIT_OR_END}"
@@ -193,8 +218,15 @@ def next_game_text(view: NextGameView) -> str:
         verb = "wants" if len(view.supporters) == 1 else "want"
         proposal = f"{join_names(view.supporters)} {verb} {wish}{without}"
         return f"{proposal}. {notes}Type `{command}` to agree."
-    if absent:
-        verb = "is" if len(view.absent) == 1 else "are"
-        advice = f"Wait, or type `continue` to go on without {absent}."
-        return f"{absent} {verb} disconnected. {notes}{advice}"
+    return _text_without_proposal(view, notes)
+
+
+def _text_without_proposal(view: NextGameView, notes: str) -> str:
+    if view.is_over:
+        return f"{notes}Type `standings` to see the scores, or `new game` to play again."
+    if view.absent:
+        offline = [name for name in view.absent if name not in view.elsewhere]
+        verb = "is" if len(offline) == 1 else "are"
+        news = f"{join_names(offline)} {verb} disconnected. " if offline else ""
+        return f"{news}{notes}Wait, or type `continue` to go on without {join_names(view.absent)}."
     return f"Play has not resumed yet. {notes}Wait, or type `continue` to go on at a new table."

@@ -54,6 +54,7 @@ class PlayerLink(msgspec.Struct, frozen=True, kw_only=True):
 
     is_local: bool
     connected: bool
+    is_elsewhere: bool = False
     remote: str
     frames_received: int
     frames_sent: int
@@ -106,7 +107,8 @@ def players_text(players: Sequence[PlayerSession]) -> str:
     lines = [f"  {head}  link"]
     for player in players:
         account = player.agreed
-        state = "connected" if player.local.connected else "not connected"
+        absence = "not at this table" if player.local.is_elsewhere else "not connected"
+        state = "connected" if player.local.connected else absence
         link = "you" if player.local.is_local else state
         lines.append(
             f"  {pad(account.name, width)}  {account.key}"

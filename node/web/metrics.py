@@ -87,7 +87,7 @@ def _table_metrics(runtime: ProtocolRuntime) -> Iterator[Metric]:
 
 
 def _member_metrics(runtime: ProtocolRuntime) -> Iterator[Metric]:
-    membership, (shortfall, _) = runtime.replica.final.membership, absent_validators(runtime)
+    membership, (shortfall, *_) = runtime.replica.final.membership, absent_validators(runtime)
     yield _gauge("quorum_shortfall", "Validators that must connect to form a quorum", shortfall)
     phones = sum(bool(member.guest) and not member.removed for member in membership.members)
     yield _gauge("phones_admitted", "Phones that are members of the table", phones)

@@ -461,7 +461,8 @@ def admission() -> list[Golden]:
         host, example.chain_id, (example.table.record,), NAMES[:2], NAMES[3:], 1, removed, (lobby,),
         (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2, 1,
         digest("golden", b"checkpoint"), (fetch,), (chunk,), 1, digest("golden", b"other table"), 1,
-        (status,), (digest("golden", b"void table"),), 1,
+        (status,), (digest("golden", b"void table"),), 1, NAMES[:1],
+        digest("golden", b"finished table"),
     )  # fmt: skip
     entries = Entry.of(members[0]), Entry(members[3].identity, "Pia", guest=1)
     records: dict[str, msgspec.Struct] = {

@@ -174,8 +174,9 @@ def _check_notices(view: Json, truth: Truth) -> None:
     is_finished = view.get("match") and view["match"]["is_over"]
     require(is_finished or not view["is_disputed"], "a dispute over an unfinished match")
     voters = {player["name"] for player in truth.players if player["votes"]}
-    require(voters.issuperset(view["offline"]), "an offline validator that is no validator")
-    shortfall = 2 * len(voters) // 3 + 1 - len(voters) + len(view["offline"])
+    absent = [*view["offline"], *view["elsewhere"]]
+    require(voters.issuperset(absent), "an absent validator that is no validator")
+    shortfall = 2 * len(voters) // 3 + 1 - len(voters) + len(absent)
     expect("the missing votes", view["quorum_shortfall"], 0 if view["ended"] else max(0, shortfall))
 
 
@@ -184,7 +185,7 @@ def _check_service(state: Json, truth: Truth) -> None:
     view, voters = state["view"], sum(player["votes"] for player in truth.players)
     if view["ended"]:
         allowed = ["cut_off" if truth.agreed.membership.lacks_validators else "ended"]
-    elif 2 * len(view["offline"]) > voters:
+    elif 2 * (len(view["offline"]) + len(view["elsewhere"])) > voters:
         allowed = ["cut_off"]
     else:
         allowed = ["waiting" if view["quorum_shortfall"] else "playing", "cut_off"]

@@ -39,7 +39,7 @@ class Cancel(msgspec.Struct, frozen=True):
 
 
 class AcceptOffer(msgspec.Struct, frozen=True):
-    """Ask for a seat at another table of the group."""
+    """Follow the group to another table, or to its lobby."""
 
     offer: Offer
     reason: enum.StrEnum = Reason.ACCEPTED

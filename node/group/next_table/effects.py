@@ -64,6 +64,19 @@ class ReopenTable(msgspec.Struct, frozen=True):
     table: Table
 
 
+class CountResult(msgspec.Struct, frozen=True):
+    """Confirm the result with this id, which came with an offer that the player has accepted."""
+
+    result: bytes
+
+
+class ReportEndlessStep(msgspec.Struct, frozen=True):
+    """Report a bug: the step has reached `CHANGES_MAX`. `reason` is that of its last change."""
+
+    state: State
+    reason: enum.StrEnum | None
+
+
 class ReportFailedJoin(msgspec.Struct, frozen=True):
     """Report why this node could not join another table."""
 
@@ -72,5 +85,5 @@ class ReportFailedJoin(msgspec.Struct, frozen=True):
 
 Effect: TypeAlias = (
     LogTransition | StoreSignatures | StoreFoundedTable | StoreJoinedTable | ReopenTable
-    | ReportFailedJoin
+    | CountResult | ReportEndlessStep | ReportFailedJoin
 )  # fmt: skip

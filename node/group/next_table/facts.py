@@ -18,6 +18,7 @@ from node.group.next_table.signatures import Signatures
 from node.group.next_table.terms import new_game_terms
 from node.group.presence import Computer, Presence, Terms
 from node.group.roster import Entry, Roster
+from node.network.invite import Invite
 from node.replica.membership import Member, Membership
 from node.results.people import People
 from node.storage.table_file import Table
@@ -89,7 +90,8 @@ class Quorum(msgspec.Struct, frozen=True, kw_only=True):
         needed: How many validators make a quorum.
         linked: The validators with a link to this node, and this node if it is one.
         voting: Those of `linked` that have not said that they are suspended.
-        absent: The names of the validators that are not linked. It is empty once the table ends.
+        absent: The names of the validators that are not in `linked`. It is empty after the end.
+        elsewhere: Those of `absent` that have a link, but are at another table or in a lobby.
         shortfall: How many more validators must be linked. It is 0 once the table has ended.
     """
 
@@ -97,11 +99,12 @@ class Quorum(msgspec.Struct, frozen=True, kw_only=True):
     linked: frozenset[bytes]
     voting: frozenset[bytes]
     absent: tuple[str, ...] = ()
+    elsewhere: tuple[str, ...] = ()
     shortfall: int = 0
 
     @classmethod
     def count(
-        cls, membership: Membership, needed: int, own: bytes, links: Iterable[PeerLink]
+        cls, membership: Membership, needed: int, own: bytes, links: Sequence[PeerLink]
     ) -> Self:
         """Count the validators for the node with the identity key `own`."""
         heard = heard_on(links, members=True)
@@ -110,11 +113,18 @@ class Quorum(msgspec.Struct, frozen=True, kw_only=True):
         voting = linked - {identity for identity, peer in heard.items() if peer.is_suspended}
         if membership.has_ended:
             return cls(needed=needed, linked=linked, voting=voting)
-        absent = sorted(each.nickname for each in validators if each.identity not in linked)
+        absent = sorted((v.nickname, v.identity) for v in validators if v.identity not in linked)
+        outside = {link.identity for link in links if link.presence and not link.is_member}
         return cls(
-            needed=needed, linked=linked, voting=voting, absent=tuple(absent),
+            needed=needed, linked=linked, voting=voting, absent=tuple(name for name, _ in absent),
+            elsewhere=tuple(name for name, identity in absent if identity in outside),
             shortfall=max(0, needed - len(linked)),
         )  # fmt: skip
+
+    @property
+    def offline(self) -> tuple[str, ...]:
+        """The names of the validators to which this node has no link of any kind."""
+        return tuple(name for name in self.absent if name not in self.elsewhere)
 
     @property
     def is_lacking(self) -> bool:
@@ -140,11 +150,28 @@ class Stall(msgspec.Struct, frozen=True, kw_only=True):
     has_old_links: bool = False
 
 
+class Ending(msgspec.Struct, frozen=True):
+    """A verified result with which this node's game has ended in its absence.
+
+    `winners` has the names in first place if the game is a finished match.
+    """
+
+    id: bytes
+    winners: tuple[str, ...] = ()
+
+
 class MissedResult(msgspec.Struct, frozen=True):
-    """The id of a result with which others have continued this node's game, and its table."""
+    """A result with which others have continued this node's game.
+
+    Attributes:
+        id: The result's id.
+        branch: Its table.
+        ending: None unless the game has ended there.
+    """
 
     id: bytes
     branch: Branch
+    ending: Ending | None = None
 
 
 class OtherTable(msgspec.Struct, frozen=True, kw_only=True):
@@ -157,6 +184,9 @@ class OtherTable(msgspec.Struct, frozen=True, kw_only=True):
         has_block: A verified result has a block of the table.
         may_have_voted: The table needs this node's vote, and this node may have cast it there.
         missed: If the table has another game, the result that joining it could confirm.
+        is_new: The table has another game, which this node has never played.
+        is_later: The stored results put the table's game after this node's.
+        stored: If the table has another game, this node's own last table of that game, if any.
     """
 
     inviter: bytes
@@ -164,6 +194,16 @@ class OtherTable(msgspec.Struct, frozen=True, kw_only=True):
     may_enter: bool = True
     has_block: bool = False
     may_have_voted: bool = False
+    missed: MissedResult | None = None
+    is_new: bool = False
+    is_later: bool = False
+    stored: Table | None = None
+
+
+class OtherLobby(msgspec.Struct, frozen=True):
+    """A lobby with valid terms that a known computer hosts. `missed` is as in `OtherTable`."""
+
+    invite: Invite
     missed: MissedResult | None = None
 
 
@@ -230,6 +270,7 @@ class TableFacts(msgspec.Struct, frozen=True, kw_only=True):
         present: The result of `present_members`.
         elsewhere: The presences of the trusted computers that are at another table or at none.
         other_tables: The group's other tables.
+        other_lobbies: The group's lobbies.
         auto_joiners: The identity keys of the peers that accept every offer without a click.
         removers: The identity keys of the peers that have removed this node's player.
         has_removed_needed_validator: The player has removed a validator that the table cannot vote
@@ -242,6 +283,7 @@ class TableFacts(msgspec.Struct, frozen=True, kw_only=True):
         has_pending_action: An action of this node's player waits for a block.
         is_match_over: The game is a match, and has been played to its end at this table.
         is_match_over_elsewhere: The player counts a result in which others have finished it.
+        read_ending: Returns the result that counts, if it ends the game and this table has not.
         read_game: Returns the game as this node knows it.
         read_phones: Returns the phones that the player has neither removed nor blocked.
         read_closing: Returns what a new game with the given terms would take over.
@@ -262,6 +304,7 @@ class TableFacts(msgspec.Struct, frozen=True, kw_only=True):
     present: Mapping[bytes, Presence]
     elsewhere: Mapping[bytes, Presence] = {}
     other_tables: Sequence[OtherTable] = ()
+    other_lobbies: Sequence[OtherLobby] = ()
     auto_joiners: Collection[bytes] = ()
     removers: Collection[bytes] = ()
     has_removed_needed_validator: bool = False
@@ -273,6 +316,7 @@ class TableFacts(msgspec.Struct, frozen=True, kw_only=True):
     has_pending_action: bool = False
     is_match_over: bool = False
     is_match_over_elsewhere: bool = False
+    read_ending: Callable[[], Ending | None] = lambda: None
     read_game: Callable[[], OwnGame]
     read_phones: Callable[[], tuple[Entry, ...]]
     read_closing: Callable[[Terms], Closing]
@@ -333,6 +377,10 @@ class Facts(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def heard(self) -> dict[bytes, Presence]:
         """The result of `heard_on` for all links."""
         return heard_on(self.links)
+
+    def has_approved(self, presence: Presence) -> bool:
+        """Return True if the sender of a presence is on the roster."""
+        return self.roster.knows(Entry.of(presence.sender.member))
 
     @property
     def table(self) -> TableFacts:

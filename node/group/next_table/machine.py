@@ -18,9 +18,11 @@ from node.group.next_table.commands import (
     TakeSeat,
 )
 from node.group.next_table.effects import (
+    CountResult,
     Effect,
     LogTransition,
     ReopenTable,
+    ReportEndlessStep,
     ReportFailedJoin,
     StoreFoundedTable,
     StoreJoinedTable,
@@ -34,6 +36,7 @@ from node.group.next_table.signatures import Signatures
 from node.group.next_table.situation import Situation
 from node.group.next_table.states import (
     Agreed,
+    Following,
     Joining,
     Moved,
     Playing,
@@ -43,6 +46,7 @@ from node.group.next_table.states import (
     Stopped,
     Syncing,
 )
+from node.network.invite import Invite
 from node.replica.genesis import Descriptor
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, sign_accept
@@ -53,7 +57,10 @@ JOIN_MS = 45_000
 SCREENS_KEPT = 32
 """How many of the latest screens are kept, because one may change before the player's click."""
 CHANGES_MAX = 32
-"""The most changes in one step. A step needs about ten at most, so this only rules out a hang."""
+"""The most changes in one step. A step needs about ten at most, so more are a bug.
+
+The node reports it and goes on, because the facts that cause it may come from a peer.
+"""
 
 
 class Change(msgspec.Struct, frozen=True):
@@ -110,6 +117,8 @@ class NextTable:
             if (change := self.transition(now, None)) is None:
                 break
             now = self._apply(now, change, effects)
+        else:
+            effects.append(ReportEndlessStep(now.state, change.reason if change else None))
         self.state, self._situation = now.state, now
         if not isinstance(now.state, Moved):
             self._keep_screen(now)
@@ -119,7 +128,7 @@ class NextTable:
         """Return the first change that applies, or None. Without a command, the facts decide."""
         memory, now_ms = now.memory, now.facts.now_ms
         match now.state, command:
-            case Moved(), _:
+            case Moved() | Following(), _:
                 return None
 
             # Whether the player may agree to a next table at all (PROTOCOL 15.4).
@@ -171,12 +180,12 @@ class NextTable:
                 return Change(state, Reason.DRAFT_LAPSED)
 
             # Another table of the group (PROTOCOL 15.5).
-            case Stopped() | Agreed() | Syncing() | Signed(), AcceptOffer(offer, reason):
-                return _ask(now, offer, reason)
+            case Playing() | Stopped() | Agreed() | Syncing() | Signed(), AcceptOffer(offer, why):
+                return _accept(now, offer, why)
             case Joining(), Cancel(reason):
-                return Change(Stopped(), reason, memory=memory.declining(now.offers.open, now_ms))
+                return Change(Stopped(), reason, memory=memory.declining(now.offers, now_ms))
             case state, Cancel():
-                return Change(state, memory=memory.declining(now.offers.open, now_ms))
+                return Change(state, memory=memory.declining(now.offers, now_ms))
             case state, Reconsider():
                 return Change(state, memory=memory.reconsidering())
             case Joining(offer, _, waiting), None if lapsed := now.lapse_reason(offer):
@@ -276,6 +285,20 @@ def _move_to_founded(now: Situation, table: Table) -> Change:
     return Change(Moved(table, click), Reason.ALL_SIGNED, effects)
 
 
+def _accept(now: Situation, offer: Offer, reason: enum.StrEnum) -> Change:
+    """Follow an offer. Only that of a running table needs an answer before its result counts."""
+    count = [CountResult(offer.result)] if offer.result else []
+    match offer.destination:
+        case Invite() as invite:
+            return Change(Following(invite), reason, count)
+        case Table() as table:
+            return Change(Moved(table), reason, [*count, ReopenTable(table)])
+        case None if offer.kind == "next_game":
+            return Change(Stopped(), reason, count, replace(now.memory, awaited=offer.chain_id))
+        case _:
+            return _ask(now, offer, reason)
+
+
 def _ask(now: Situation, offer: Offer, reason: enum.StrEnum, click: Click | None = None) -> Change:
     """Ask for a seat at the table of `offer`. `click` is that of a latecomer."""
     now_ms = now.facts.now_ms
@@ -301,7 +324,8 @@ def _join(now: Situation, seat: TakeSeat) -> Change:
     if now.chosen is None:
         return Change(Moved(seat.table), Reason.ADMITTED, [store])
     voided = now.signatures.void_own(unless=seat.table.chain_id)
-    change = Change(Moved(seat.table), Reason.ADMITTED, [StoreSignatures(voided), store])
+    count = [CountResult(now.chosen.result)] if now.chosen.result else []
+    change = Change(Moved(seat.table), Reason.ADMITTED, [StoreSignatures(voided), store, *count])
     return change.storing(voided.leave()) if now.chosen.replaces_own_table else change
 
 

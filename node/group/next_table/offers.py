@@ -1,7 +1,8 @@
 """Which of the group's other tables a node offers to its player (PROTOCOL 15.5).
 
-The player may move to another table of the same game if `branches` allows that. If the node cannot
-play with other computers at its own table, the player may also join another game.
+The player may move to another table of the same game if `branches` allows that, and to the group's
+lobby. If the node cannot play with other computers at its own table, the player may also follow the
+group to another game. `OfferKind` lists the ways.
 """
 
 from collections.abc import Iterable, Mapping
@@ -12,13 +13,16 @@ from msgspec.structs import replace
 
 from consensus.encoding import digest, encode
 from node.group.next_table.branches import Branch, Meeting
-from node.group.next_table.facts import Facts, OtherTable
+from node.group.next_table.facts import Facts, MissedResult, OtherLobby, OtherTable
 from node.group.next_table.lobby import has_founded_without
 from node.group.next_table.signatures import Signatures
 from node.group.presence import Computer
 from node.group.roster import Entry
+from node.network.invite import Invite
+from node.results.report import ID_CHARS
+from node.storage.table_file import Table
 from node.texts import Text, Wording
-from node.views.next_game import OfferView
+from node.views.next_game import OfferKind, OfferView, ending_texts
 from node.views.wording import as_sentence
 
 FAILED_OFFER_MS = 30_000
@@ -40,12 +44,14 @@ a second table if their players clicked in that time.
 
 
 class Offer(msgspec.Struct, frozen=True, kw_only=True):
-    """A table that the player can move to.
+    """A table or a lobby that the player can move to.
 
     Attributes:
         inviter: The identity key of a computer at that table.
+        chain_id: The id of the table. For a lobby, it is the identity key of the host.
         meeting: How the table relates to the node's own, or None if it has another game.
         result: The id of the result of the node's own game that the move confirms, or empty.
+        destination: The invite of a lobby, or the table that an offer of the kind `stored` reopens.
     """
 
     inviter: bytes
@@ -53,12 +59,18 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     view: OfferView
     meeting: Meeting | None = None
     result: bytes = b""
+    destination: Invite | Table | None = None
+
+    @property
+    def kind(self) -> OfferKind:
+        """What accepting the offer does."""
+        return self.view.kind
 
     @property
     def id(self) -> bytes:
         """A hash of what the player agrees to. It is the same for every inviter."""
         terms = tuple(map(str, self.view.terms))
-        return digest("offer", encode((self.chain_id, self.result, terms)))
+        return digest("offer", encode((self.chain_id, self.kind, self.result, terms)))
 
     @property
     def is_rival(self) -> bool:
@@ -78,16 +90,22 @@ class Offers(msgspec.Struct, frozen=True, kw_only=True):
         open: Those that the player can move to, the best first.
         declined: The names of the players whose tables are not offered, because of a Cancel.
         rivals: The names of the players at competing branches of this game that are not offered.
+        gathered: The computers at another game's finished table with which the next game is
+            founded. Their offers need no click, or have had it.
+        awaits: The value for `Presence.awaits`.
     """
 
     open: tuple[Offer, ...] = ()
     declined: tuple[str, ...] = ()
     rivals: tuple[str, ...] = ()
+    gathered: tuple[Offer, ...] = ()
+    awaits: bytes = b""
 
     def include(self, chosen: Offer) -> bool:
         """Return True if the inviter still offers a table, and it discards no more than before."""
         return any(
             (offer.inviter, offer.chain_id) == (chosen.inviter, chosen.chain_id)
+            and offer.kind == chosen.kind
             and (offer.meeting is None or offer.view.discards <= chosen.view.discards)
             for offer in self.open
         )
@@ -104,6 +122,7 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
         bound_for: The table that the peer is joining. A moving computer has no link for a while.
         gone_ahead: The members that have founded a full table, each with the time that it was last
             heard at this one.
+        awaited: The id of the finished table whose next game the player has chosen to join.
     """
 
     declined_until_ms: Mapping[bytes, int] = {}
@@ -112,11 +131,13 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
     asked_ms: Mapping[bytes, int] = {}
     bound_for: Mapping[bytes, bytes] = {}
     gone_ahead: Mapping[bytes, tuple[Computer, int]] = {}
+    awaited: bytes = b""
 
-    def declining(self, offers: Iterable[Offer], now_ms: int) -> Self:
+    def declining(self, offers: Offers, now_ms: int) -> Self:
         """Return the memory after the player has said no to `offers`."""
-        declined = {offer.inviter: now_ms + DECLINED_OFFER_MS for offer in offers}
-        return replace(self, declined_until_ms={**self.declined_until_ms, **declined}, failure="")
+        declined = {o.inviter: now_ms + DECLINED_OFFER_MS for o in (*offers.open, *offers.gathered)}
+        until_ms = {**self.declined_until_ms, **declined}
+        return replace(self, declined_until_ms=until_ms, failure="", awaited=b"")
 
     def reconsidering(self) -> Self:
         """Return the memory without the player's declines."""
@@ -166,7 +187,7 @@ class OfferMemory(msgspec.Struct, frozen=True, kw_only=True):
 def find_offers(
     facts: Facts, own: Branch, signatures: Signatures, memory: OfferMemory, *, has_company: bool
 ) -> Offers:
-    """Sort the group's other tables for a node that is at the table `own`.
+    """Sort the group's other tables and lobbies for a node that is at the table `own`.
 
     `has_company` is True if the node can play there with another computer.
     """
@@ -177,22 +198,82 @@ def find_offers(
         if is_void(other, signatures):
             continue
         has_failed = _lasts(memory.failed_until_ms, other.inviter, facts.now_ms)
-        is_open = other.may_enter and not has_failed
         if other.branch.game == own.game:
             meeting = _meeting(facts, own, other.branch, locations)
-            if is_open and meeting.is_offered:
+            if other.may_enter and meeting.is_offered and not has_failed:
                 offers.append(_offer_of_same_game(facts, other, meeting))
             elif meeting.is_rival:
                 rivals.add(facts.known_name(other.inviter))
-        elif is_open and other.branch.is_live and not has_company:
-            offers.append(_offer_of_other_game(facts, other, own))
+        elif not (has_company or has_failed) and (kind := _way_to_other_game(other, own)):
+            offers.append(_offer_of_other_game(facts, other, own, kind))
+    for lobby in facts.table.other_lobbies:
+        # Whoever prefers a running game to a lobby is not asked again during that game.
+        if not (has_company and lobby.invite.host in memory.declined_until_ms):
+            offers.append(_offer_of_lobby(facts, lobby, own))
     declined = [o for o in offers if _lasts(memory.declined_until_ms, o.inviter, facts.now_ms)]
     rivals |= {facts.known_name(offer.inviter) for offer in declined if offer.meeting}
     wanted = (offer for offer in offers if offer not in declined)
-    return Offers(
+    sorted_offers = Offers(
         open=_ranked(wanted, memory),
         declined=tuple(sorted({facts.known_name(offer.inviter) for offer in declined})),
         rivals=tuple(sorted(rivals)),
+    )
+    return _with_gathering(sorted_offers, facts, memory)
+
+
+def _way_to_other_game(other: OtherTable, own: Branch) -> OfferKind | None:
+    """Return how the player could follow the computers at a table of another game, if at all.
+
+    Of two games that a node has played, a live one goes first, and then the later one. Two nodes
+    therefore do not swap their tables.
+    """
+    is_live = other.branch.is_live
+    is_ahead = other.is_later if is_live == own.is_live else is_live
+    if other.stored is not None:
+        return "stored" if is_ahead else None
+    if other.branch.is_finished:
+        return "next_game" if other.is_later or (other.is_new and not own.is_live) else None
+    return "table" if is_live and other.may_enter else None
+
+
+def _with_gathering(offers: Offers, facts: Facts, memory: OfferMemory) -> Offers:
+    """Return `offers` with the finished table, if any, whose next game the node takes part in.
+
+    That takes a click only if it leaves a game unfinished or confirms a result. A node that cannot
+    found a table with all computers there waits until they offer it.
+    """
+    finished = [offer for offer in offers.open if offer.kind == "next_game"]
+    if not finished:
+        return offers
+    chain_id = min((each.chain_id for each in finished), key=lambda each: each != memory.awaited)
+    there = [offer for offer in finished if offer.chain_id == chain_id]
+    can_found = _can_found_with(facts, [offer.inviter for offer in there])
+    offers = replace(offers, awaits=chain_id if can_found else b"")
+    is_wanted = facts.table.is_game_over or memory.awaited == chain_id
+    if any(offer.result for offer in there):
+        others = (offer for offer in offers.open if offer.result or offer not in there)
+        return replace(offers, open=tuple(others))
+    if not is_wanted:
+        return offers
+    rest = tuple(offer for offer in offers.open if offer not in there)
+    if can_found:
+        return replace(offers, open=rest, gathered=tuple(there))
+    waiting = (replace(offer, view=replace(offer.view, is_asking=True)) for offer in there)
+    return replace(offers, open=(*rest, *waiting))
+
+
+def _can_found_with(facts: Facts, inviters: Iterable[bytes]) -> bool:
+    """Return True if this node and each computer at a finished table have approved each other.
+
+    Any founder may be the one that drafts the next table, so each needs a link to all the others.
+    """
+    there = [facts.heard[identity] for identity in inviters]
+    names = {presence.sender.member.nickname for presence in there}
+    return all(
+        presence.at_results
+        and names.issuperset(presence.at_results)
+        and facts.has_approved(presence)
+        for presence in there
     )
 
 
@@ -242,17 +323,43 @@ def _offer_of_same_game(facts: Facts, other: OtherTable, meeting: Meeting) -> Of
     return Offer(inviter=other.inviter, chain_id=other.branch.chain_id, view=view, meeting=meeting)
 
 
-def _offer_of_other_game(facts: Facts, other: OtherTable, own: Branch) -> Offer:
-    terms, result = [Text("offer_other_game")], b""
-    if len(other.branch.dealers) == 1:
-        terms.append(Text("offer_house", {"name": other.branch.dealers[0]}))
-    if other.missed is not None and not own.is_finished:
-        meeting = _meeting(facts, own, replace(other.missed.branch, is_finished=True), {})
-        if meeting.is_offered:
-            terms += Text("offer_missed_result"), *_sentences(facts, meeting)
-            result = other.missed.id
-    view = OfferView(_names_at(facts, other), tuple(terms))
-    return Offer(inviter=other.inviter, chain_id=other.branch.chain_id, view=view, result=result)
+def _offer_of_other_game(facts: Facts, other: OtherTable, own: Branch, kind: OfferKind) -> Offer:
+    terms = []
+    if kind == "table":
+        terms.append(Text("offer_other_game"))
+        if len(other.branch.dealers) == 1:
+            terms.append(Text("offer_house", {"name": other.branch.dealers[0]}))
+    offer = Offer(
+        inviter=other.inviter, chain_id=other.branch.chain_id, destination=other.stored,
+        view=OfferView(_names_at(facts, other), tuple(terms), kind=kind),
+    )  # fmt: skip
+    return _with_own_game(offer, facts, own, other.missed)
+
+
+def _offer_of_lobby(facts: Facts, lobby: OtherLobby, own: Branch) -> Offer:
+    host = lobby.invite.host
+    view = OfferView((facts.known_name(host),), kind="lobby")
+    offer = Offer(inviter=host, chain_id=host, view=view, destination=lobby.invite)
+    return _with_own_game(offer, facts, own, lobby.missed)
+
+
+def _with_own_game(offer: Offer, facts: Facts, own: Branch, missed: MissedResult | None) -> Offer:
+    """Add to the offer of another game what has become of the node's own."""
+    if own.is_finished:
+        return offer
+    ending, texts = facts.table.read_ending(), list[Text]()
+    meeting = missed and _meeting(facts, own, replace(missed.branch, is_finished=True), {})
+    if missed and meeting and meeting.is_offered:
+        offer, ending = replace(offer, result=missed.id), missed.ending
+        news = ending_texts(ending.winners) if ending else (Text("offer_missed_result"),)
+        texts += *news, *_sentences(facts, meeting)
+    elif ending is not None:
+        texts += ending_texts(ending.winners)
+    view = replace(
+        offer.view, terms=(*offer.view.terms, *texts),
+        result="" if ending is None else ending.id.hex()[:ID_CHARS],
+    )  # fmt: skip
+    return replace(offer, view=view)
 
 
 def _ranked(offers: Iterable[Offer], memory: OfferMemory) -> tuple[Offer, ...]:
@@ -273,6 +380,6 @@ def _ranked(offers: Iterable[Offer], memory: OfferMemory) -> tuple[Offer, ...]:
 def _preference(offer: Offer) -> tuple[bool, int, int]:
     """Prefer a table that is not stalled, then one with more computers, then a later one."""
     if offer.meeting is None:
-        return True, len(offer.view.names), 0
+        return offer.kind in {"table", "lobby"}, len(offer.view.names), 0
     other = offer.meeting.other
     return other.is_live or other.is_finished, len(offer.view.names), len(other.lineage)

@@ -70,12 +70,17 @@ def _with_own_table(now: Situation, link: PeerLink, presence: Presence) -> Prese
     if own.is_live or (_is_awaited(now, link.identity) and not now.is_suspended):
         linked = (member_with(table.membership, key) for key in (facts.own.identity, *members))
         online = sorted(member.nickname for member in linked if member is not None)
+    at_results = list[str]()
+    if own.is_finished and link.presence is not None and facts.has_approved(link.presence):
+        here = (facts.own, *(member.sender for member in table.present.values()))
+        at_results = sorted(computer.member.nickname for computer in here)
     is_member_leaving = any(member.joins == link.chain_id for member in members.values())
     is_coming = link.presence is not None and link.presence.joins == own.chain_id
     return replace(
         presence, table=(table.table.record,), online=tuple(online[:MEMBERS_MAX]),
         dealers=() if table.is_halted or table.me is None else own.dealers,
-        is_finished=int(own.is_finished),
+        is_finished=int(own.is_finished), awaits=now.offers.awaits,
+        at_results=tuple(at_results) if len(at_results) < MEMBERS_MAX else (),
         welcomes=int(is_coming and now.chosen is None and not is_member_leaving),
         has_admitted=int(member_with(table.membership, link.identity) is not None),
     )  # fmt: skip

@@ -16,7 +16,7 @@ from node.group.next_table.offers import Offer, OfferMemory, Offers, find_offers
 from node.group.next_table.signatures import Signatures
 from node.group.next_table.states import Agreed, Joining, Moved, Reason, Signed, State, Syncing
 from node.group.next_table.terms import with_valid_terms
-from node.group.presence import LobbyDescription, Terms
+from node.group.presence import Computer, LobbyDescription, Terms
 from node.group.roster import Entry
 from node.replica.genesis import MEMBERS_MAX, Descriptor
 from node.views.lobby import Agreement
@@ -111,7 +111,9 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         """Why the player may agree to a next table, or None if they may not (PROTOCOL 15.4)."""
         if not isinstance(table := self.facts.role, TableFacts):
             return Reason.NO_TABLE
-        if self.offers.open:
+        # Any member can open a lobby, and that must not stop a table at which the others play on.
+        plays_on = all(offer.kind == "lobby" for offer in self.offers.open) and self.has_company
+        if (self.offers.open and not plays_on) or self.offers.gathered:
             return Reason.OFFERED
         if table.me is None:  # A node that has not caught up cannot judge its table.
             return None
@@ -144,12 +146,15 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     # The player's click.
 
     @property
+    def is_game_over(self) -> bool:
+        """True if the game cannot be continued, or the player has left it for the group's next."""
+        return self.facts.table.is_game_over or bool(self.offers.gathered)
+
+    @property
     def terms_to_play_on(self) -> Terms:
         """The terms of Continue, or those of a new game if this one cannot be continued."""
         table = self.facts.table
-        return (
-            table.following_terms if table.is_game_over or self.move.is_roll_held else table.terms
-        )
+        return table.following_terms if self.is_game_over or self.move.is_roll_held else table.terms
 
     @property
     def is_searching_for_members(self) -> bool:
@@ -220,15 +225,21 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def _lobby_at(self, table: TableFacts) -> Lobby:
         """Return who is there to play on after this table. It is empty while the table runs."""
         own, terms = self.facts.own, self.terms_to_play_on
+        visitors, following = self._computers_from_other_tables(), table.following_terms
+        names = [
+            each.branch.descriptor.name for each in table.other_tables if each.inviter in visitors
+        ]
         # A computer at another table has another state of the game, so it can only start a new one.
-        peers = {k: with_valid_terms(p, table.following_terms) for k, p in table.elsewhere.items()}
-        peers |= {k: with_valid_terms(p, terms, table.next_name) for k, p in table.present.items()}
-        alone = Screen(computers=(own,))
+        peers = {k: with_valid_terms(p, following, names) for k, p in table.elsewhere.items()}
+        names.append(table.next_name)
+        peers |= {k: with_valid_terms(p, terms, names) for k, p in table.present.items()}
+        other_table = next((offer.id for offer in self.offers.open), b"")
+        alone = Screen(computers=(own,), other_table=other_table)
         lobby = Lobby(facts=self.facts, click=self.click, peers=peers, present=alone)
         if self.click is None and not self.stop_reason:
             return lobby
         gone_ahead = {key: computer for key, (computer, _) in self.memory.gone_ahead.items()}
-        others = gone_ahead | {key: presence.sender for key, presence in table.present.items()}
+        others = gone_ahead | visitors | {key: peer.sender for key, peer in table.present.items()}
         validators = {*map(table.membership.identity_of, table.membership.validator_slots)}
         willing = {member.identity for member in table.membership.members if member.wants_vote}
         leading = lobby.leading_terms()
@@ -236,8 +247,8 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
             terms=None if leading is None else leading[0],
             computers=(own, *others.values()),
             phones=table.read_phones(),
-            other_table=next((offer.id for offer in self.offers.open), b""),
-            is_game_over=table.is_game_over,
+            other_table=other_table,
+            is_game_over=self.is_game_over,
         )
         if table.membership.has_ended:
             computers = (Entry.of(computer.member) for computer in screen.computers)
@@ -248,6 +259,18 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         return replace(
             lobby, present=screen, validators=validators, willing=willing, gone_ahead=gone_ahead
         )
+
+    def _computers_from_other_tables(self) -> dict[bytes, Computer]:
+        """Return the approved computers at other tables that found the next game with this one."""
+        facts, table = self.facts, self.facts.table
+        gathered = {offer.inviter for offer in self.offers.gathered}
+        return {
+            identity: presence.sender
+            for identity, presence in table.elsewhere.items()
+            if identity in gathered
+            or (table.is_finished and presence.awaits == table.table.chain_id)
+            if facts.has_approved(presence)
+        }
 
     def _with_click(self, lobby: Lobby, click: Click) -> Lobby:
         """Add what the node needs to draft, check and sign the table that follows its own."""
@@ -319,7 +342,7 @@ class Situation(msgspec.Struct, frozen=True, kw_only=True, dict=True):
         if not self.offers.open or self.click is None:
             return []
         covered = []
-        for offer in self.offers.open:
+        for offer in (offer for offer in self.offers.open if offer.kind == "table"):
             table = self._descriptor_of(offer)
             is_from_founder = any(member.identity == offer.inviter for member in table.members)
             is_next = all(o.chain_id == self.own_branch.chain_id for o in table.origins[-1:])

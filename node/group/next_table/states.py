@@ -4,6 +4,9 @@
                    |          |                             ^
                    +----------+--> Joining -----------------+
 
+An offer of a lobby leads from any state before `Joining` to `Following`, which is final like
+`Moved`.
+
 Only Continue passes through `Syncing`, and the founder who drafts the table skips `Signed`. Each
 state on the way can also fall back to an earlier one.
 A node without a table is `Stopped` until its player agrees to one. What must outlast a restart is
@@ -17,6 +20,7 @@ import msgspec
 
 from node.group.next_table.lobby import Click
 from node.group.next_table.offers import Offer
+from node.network.invite import Invite
 from node.replica.genesis import Descriptor
 from node.storage.table_file import Table
 
@@ -117,4 +121,10 @@ class Moved(msgspec.Struct, frozen=True):
     click: Click | None = None
 
 
-State: TypeAlias = Playing | Stopped | Agreed | Syncing | Signed | Joining | Moved
+class Following(msgspec.Struct, frozen=True):
+    """The player has accepted the offer of a lobby. The node closes its table, and goes there."""
+
+    invite: Invite
+
+
+State: TypeAlias = Playing | Stopped | Agreed | Syncing | Signed | Joining | Moved | Following

@@ -48,15 +48,17 @@ def validate_terms(terms: Terms) -> str | None:
     return rules if isinstance(rules, str) else validate_params(params, 1)
 
 
-def with_valid_terms(presence: Presence, continuing: Terms, name: str = "") -> Presence:
+def with_valid_terms(
+    presence: Presence, continuing: Terms, names: Collection[str] = ()
+) -> Presence:
     """Return a peer's status message, without its consent if the peer agreed to invalid terms.
 
     The consent is the peer's agreement to start a next table, and the terms are that table's name
     and rules. They are valid if they equal `continuing`, the terms for continuing the current game,
-    or if they describe a valid new game with the same name or with `name`.
+    or if they describe a valid new game with the same name or with one of `names`.
     """
     for terms in (consent.terms for consent in presence.consent):
-        is_new_game = terms.name in {continuing.name, name} and validate_terms(terms) is None
+        is_new_game = terms.name in {continuing.name, *names} and validate_terms(terms) is None
         if not (is_new_game or terms == continuing):
             return replace(presence, consent=())
     return presence

@@ -10,9 +10,16 @@ from node.group.next_table.facts import TableFacts
 from node.group.next_table.move import may_lose_bets, remaining_validators
 from node.group.next_table.situation import Situation
 from node.group.presence import Terms
+from node.results.report import ID_CHARS
 from node.settings.table_rules import changed_settings
 from node.texts import Text, Wording
-from node.views.next_game import NextGameView, OfferView, next_game_text, with_consequences
+from node.views.next_game import (
+    NextGameView,
+    OfferView,
+    ending_texts,
+    next_game_text,
+    with_consequences,
+)
 
 
 def offer_view(now: Situation) -> OfferView | None:
@@ -32,7 +39,7 @@ def offer_text(now: Situation) -> Wording:
 def next_game_view(now: Situation) -> NextGameView:
     """Return how far the players have agreed to continue the game or to start a new one."""
     if not now.stop_reason:
-        return NextGameView()
+        return NextGameView(shown=now.agreement.shown if now.offers.open else "")
     facts, table, offer = now.facts, now.facts.table, offer_view(now)
     removed_by = tuple(sorted(filter(None, map(facts.known_name, table.removers))))
     if removed_by and not (offer or now.click or table.present.keys() - table.removers):
@@ -43,17 +50,18 @@ def next_game_view(now: Situation) -> NextGameView:
     view = NextGameView(
         **msgspec.structs.asdict(now.agreement),
         is_possible=True,
-        reason=_lobby_notice(now) or table.stall.reason,
+        reason=table.stall.reason,
         absent=table.quorum.absent,
+        elsewhere=table.quorum.elsewhere,
         declined=now.offers.declined,
         offer="" if terms is None else terms.id,
         terms=() if terms is None else _terms_text(terms, table.terms),
         supporters=tuple(names[key] for key in supporters),
     )
-    if not table.is_game_over:
+    if not now.is_game_over:
         view = _with_move(now, view)
     elif not table.membership.has_ended:
-        view = replace(view, consequences=(Text("move_match_finished"),))
+        view = _with_end_elsewhere(now, view)
     if facts.own.identity not in supporters:  # The others have proposed something else.
         view = replace(view, has_agreed=False, must_confirm=False, waiting_for=())
     if facts.rules_progress:
@@ -61,23 +69,28 @@ def next_game_view(now: Situation) -> NextGameView:
     return view if offer else _with_advice(now, view)
 
 
-def _lobby_notice(now: Situation) -> Wording:
-    """Return a sentence on a known computer that has opened a lobby after this game, or ""."""
-    facts = now.facts
-    hosts = (facts.known_name(key) for key, presence in facts.heard.items() if presence.hosted)
-    name = min(filter(None, hosts), default="")
-    return Text("next_has_lobby", {"name": name}) if name and facts.table.is_finished else ""
+def _with_end_elsewhere(now: Situation, view: NextGameView) -> NextGameView:
+    """Add what has become of a game that is over, although its table has not ended."""
+    table, ending = now.facts.table, now.facts.table.read_ending()
+    texts = ending_texts(ending.winners) if ending else (Text("move_ends_game"),)
+    if table.is_match_over_elsewhere:
+        texts = Text("move_match_finished"), *texts[1:]
+    return replace(
+        view, is_over=True, consequences=texts, reason="",
+        result="" if ending is None else ending.id.hex()[:ID_CHARS],
+        absent=tuple(name for name in view.absent if name not in view.computers),
+    )  # fmt: skip
 
 
 def _with_advice(now: Situation, view: NextGameView) -> NextGameView:
     """Add `text` and `is_suggested` once the player should hear of a next table."""
     table, has_left = now.facts.table, now.signatures.has_left
     is_removal = table.has_removed_needed_validator or bool(view.without and now.lacks_quorum)
-    is_asked = bool(view.offer) or is_removal or (has_left and not view.absent)
+    is_asked = bool(view.offer) or view.is_over or is_removal or (has_left and not view.absent)
     is_due = table.stall.is_worth_asking
     # At a paused table, only a player who tries to play on is waiting for anything.
     is_waiting = table.has_pending_action or not table.is_paused
-    if not (is_asked or has_left or view.has_lobby or (is_due and is_waiting)):
+    if not (is_asked or has_left or (is_due and is_waiting)):
         return view
     is_suggested = is_asked or (is_due and not (table.is_paused or view.is_minority))
     return replace(view, text=next_game_text(view), is_suggested=is_suggested)

@@ -1,4 +1,4 @@
-"""Finds and checks the other tables at which a node's group is playing (PROTOCOL 15.5).
+"""Finds and checks the other tables and the lobbies of a node's group (PROTOCOL 15.5).
 
 `next_table/offers.py` decides which of them are offered to the player.
 """
@@ -9,22 +9,26 @@ from functools import partial
 from weakref import WeakKeyDictionary
 
 import trio
+from msgspec.structs import replace
 
 from node.errors import OperatorError
 from node.game.versions import NEWEST_RULES
 from node.group.driver import Driver
 from node.group.next_table.branches import Branch
-from node.group.next_table.facts import MissedResult, OtherTable
+from node.group.next_table.facts import Ending, OtherLobby, OtherTable
 from node.group.next_table.offers import Offer
 from node.group.next_table.signatures import needed_founders
 from node.group.next_table.situation import Situation
+from node.group.next_table.terms import validate_terms
 from node.group.open_group import OpenGroup
 from node.group.peers import Peer
 from node.group.presence import Presence
 from node.group.roles.own_history import OwnHistory, has_final_block
 from node.group.stored_tables import has_run, may_have_run
 from node.network import mdns
+from node.network.invite import Invite
 from node.proofs.checkpoint import Checkpoint
+from node.replica.genesis import ADDRESSES_MAX
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.table_file import Table
 from node.texts import Text
@@ -38,7 +42,7 @@ It is also the pause between searches while the node's table has no quorum.
 SEARCH_SECONDS = 30.0
 """The pause between searches of the LAN for the group's other tables.
 
-It applies if the node's own table has ended, or if the node plays there alone.
+It applies if the node's own table has ended, or if one of its computers is missing.
 """
 NEW_NETWORK_SECONDS = 15.0
 """How long the pause between searches is short after this computer has joined a network or woken.
@@ -75,6 +79,29 @@ class OtherTables:
                 found.append(self._with_history(identity, branch))
         return found
 
+    def read_lobbies(self) -> list[OtherLobby]:
+        """Return the lobby of each known computer that is linked. A server enters none."""
+        group = self._group
+        return [
+            OtherLobby(self._invite_of(peer, presence), self._history.missed_result(identity))
+            for identity, (peer, presence) in group.peers.heard().items()
+            for lobby in presence.hosted
+            if not peer.is_member and group.knows(identity) and group.player.unattended is None
+            if validate_terms(lobby.terms) is None
+        ]
+
+    def _invite_of(self, peer: Peer, presence: Presence) -> Invite:
+        """Return an invite to a peer. It needs no secret, because that peer knows this computer."""
+        link, group = peer.link, self._group
+        reached = [link.remote] if link.path.name in {"tcp", "udp"} else []
+        addresses = tuple(dict.fromkeys((*reached, *presence.sender.addresses)))[:ADDRESSES_MAX]
+        return Invite(group.id, link.peer, b"", addresses).with_internet(group.internet)
+
+    def read_ending(self) -> Ending | None:
+        """Return the value of `TableFacts.read_ending`."""
+        has_ended = self._runtime.replica.final.membership.has_ended
+        return None if has_ended else self._history.ending()
+
     def _verified(self, peer: Peer, presence: Presence) -> Table | None:
         if peer not in self._tables:
             (signed,) = presence.table
@@ -86,18 +113,25 @@ class OtherTables:
     def _with_history(self, inviter: bytes, branch: Branch) -> OtherTable:
         """Add what this node's own files say about a table."""
         history, own = self._history, self._runtime.table
-        game, missed = own.descriptor.continues or own.chain_id, None
-        if branch.game == game:
-            may_enter = history.may_enter(branch)
-        else:  # A game that this node has played can be checked only from its own table of it.
-            may_enter = branch.descriptor.version == NEWEST_RULES and not history.has_played(branch)
-            if may_enter and branch.is_live and (found := history.missed_result(game, inviter)):
-                missed = MissedResult(found[0].id, found[1])
         is_needed = self._group.identity in needed_founders(branch.descriptor)
-        return OtherTable(
-            inviter=inviter, branch=branch, may_enter=may_enter, missed=missed,
+        other = OtherTable(
+            inviter=inviter, branch=branch,
             has_block=has_final_block(self._group.results, branch.descriptor),
             may_have_voted=is_needed and may_have_run(self._group.player.data_dir, branch.chain_id),
+        )  # fmt: skip
+        if branch.game == (own.descriptor.continues or own.chain_id):
+            return replace(other, may_enter=history.may_enter(branch))
+        # A game that this node has played can be checked only from its own table of it.
+        is_new = not history.has_played(branch)
+        other = replace(
+            other, may_enter=is_new and branch.descriptor.version == NEWEST_RULES,
+            missed=history.missed_result(inviter),
+        )  # fmt: skip
+        if self._group.player.unattended is not None:  # A cluster founds its next game by itself.
+            return other
+        return replace(
+            other, is_new=is_new, is_later=history.is_later(branch),
+            stored=None if is_new else history.stored_table(branch),
         )  # fmt: skip
 
     def check(self, offer: Offer, table: Table, checkpoint: Checkpoint | None) -> None:
@@ -114,8 +148,8 @@ class OtherTables:
     async def search_lan(self, nursery: trio.Nursery, driver: Driver) -> None:
         """Look for the group's known computers on the LAN by mDNS, and dial those without a link.
 
-        The search repeats until cancelled, but is skipped while the table is running and another
-        member is connected. Each step of `driver` can make it due.
+        The search repeats until cancelled, but is skipped while the table is running and all of
+        its computers are linked. Each step of `driver` can make it due.
         """
         group, runtime = self._group, self._runtime
         await trio.sleep(SEARCH_DELAY_SECONDS)
@@ -139,8 +173,10 @@ class OtherTables:
     def _search_pause(self, now: Situation) -> float:
         """Return the seconds between two searches of the LAN, or `inf` if none is needed."""
         runtime = self._runtime
-        if now.has_company:
-            return math.inf
+        if now.has_company:  # A missing member may have opened a lobby at a new address.
+            peers = (peer.identity for peer in runtime.mesh.other_peers)
+            is_complete = all(key in now.facts.heard or not self._group.knows(key) for key in peers)
+            return math.inf if is_complete else SEARCH_SECONDS
         if trio.current_time() < runtime.mesh.woke_at + NEW_NETWORK_SECONDS:
             return NEW_NETWORK_PAUSE_SECONDS
         is_stalled = not (now.is_live or runtime.replica.final.membership.has_ended)

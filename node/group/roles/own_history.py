@@ -1,6 +1,7 @@
 """Checks another table of a game against what this node has stored (PROTOCOL 15.5)."""
 
 from contextlib import closing
+from functools import cached_property
 
 from msgspec.structs import replace
 
@@ -8,20 +9,24 @@ from consensus.encoding import decode_as
 from consensus.protocol.effects import SealLogged
 from node.errors import OperatorError
 from node.group.next_table.branches import Branch, fits_history, has_same_rules, may_go_back
+from node.group.next_table.facts import Ending, MissedResult
 from node.group.next_table.move import may_lose_bets
 from node.group.open_group import OpenGroup
 from node.group.stored_tables import has_run
 from node.proofs.checkpoint import Checkpoint
-from node.replica.genesis import Descriptor, chain_id_of
+from node.replica.genesis import MEMBERS_MAX, Descriptor, chain_id_of
 from node.replica.loss_limit import LossLimit
+from node.replica.names import validate_name
 from node.results.branches import is_unplayed
 from node.results.evidence import ResultEvidence
 from node.results.result_store import ResultStore
-from node.results.standings import Decision, HeldResult, Source
-from node.results.summary import Status
+from node.results.standings import Decision, HeldResult, Source, winners
+from node.results.stored_games import list_games
+from node.results.summary import Match, Status
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.files import exists
 from node.storage.journal import open_for_reading
+from node.storage.table_file import Table
 from node.texts import Text
 
 
@@ -32,7 +37,8 @@ class OwnHistory:
         """`runtime` runs the node's current table."""
         self._runtime, self._group = runtime, group
         self._results, self._data_dir = group.results, group.player.data_dir
-        self._missed: tuple[HeldResult, Branch] | None = None
+        self._missed: MissedResult | None = None
+        self._ending: Ending | None = None
 
     def has_played(self, branch: Branch) -> bool:
         """Return True if this node has been at any table of the game of `branch`."""
@@ -41,6 +47,60 @@ class OwnHistory:
         if (cluster := self._group.cluster) is not None:
             games.update(cluster.last_games.values())
         return branch.game in games or has_run(self._data_dir, branch.chain_id)
+
+    def is_later(self, branch: Branch) -> bool:
+        """Return True if the results put the game of `branch` after this node's (PROTOCOL 16.7)."""
+        own, other = map(self._place, (self._runtime.table.chain_id, branch.chain_id))
+        return own is not None and other is not None and other > own
+
+    def _place(self, chain_id: bytes) -> tuple[int, bool] | None:
+        """Return a key that orders a table's game, or None if no result of it is stored.
+
+        `GameOrder` puts a game without a stored block first, although it has only just begun.
+        """
+        if (
+            result := self._results.get(chain_id)
+        ) is None or result.summary.group != self._group.id:
+            return None
+        tally = self._results.tally(self._group.id)
+        if result.summary.time_ms or result.summary.continues:
+            return tally.order.place(result.summary.game), False
+        earlier = (game for game, _ in result.follows if game in tally.games)
+        return max(map(tally.order.place, earlier), default=-1), True
+
+    def stored_table(self, branch: Branch) -> Table | None:
+        """Return this node's last table of another game, unless the group cannot be back at it.
+
+        That rules out a finished match that `branch` reopens, and older rules than the node plays.
+        """
+        table = self._last_tables.get(branch.game)
+        if table is None or table.descriptor.version < self._runtime.table.descriptor.version:
+            return None
+        is_over = self._results.counts_finished_match(table.chain_id)
+        return None if is_over and not branch.is_finished else table
+
+    @cached_property
+    def _last_tables(self) -> dict[bytes, Table | None]:
+        """The table that this node has used last, by game. A running node deletes none of them."""
+        games = list_games(self._data_dir, self._results)
+        used = (game for game in games if game.group == self._group.id and not game.is_left)
+        return {game.game[1]: game.table for game in used}
+
+    def ending(self) -> Ending | None:
+        """Return the result that counts for this node's game, if the game has ended with it."""
+        game = self._results.game_at(self._runtime.table.chain_id)
+        return self._ending_of(game.chosen) if game and game.chosen else None
+
+    def _ending_of(self, held: HeldResult) -> Ending | None:
+        if held.summary.status != Status.ENDED or not held.is_verified:
+            return None
+        if self._ending is None or self._ending.id != held.id:  # A hall takes long to rank.
+            (names,) = winners([[held.summary]]) if held.result.match == Match.FINISHED else ((),)
+            # A sole validator can certify any names.
+            is_shown = len(names) <= MEMBERS_MAX and not any(validate_name("", n) for n in names)
+            self._ending = Ending(held.id, names if is_shown else ())
+        is_disputed = self._results.tally(self._group.id).games[held.summary.game].is_disputed(held)
+        return Ending(held.id) if is_disputed else self._ending
 
     def may_enter(self, branch: Branch) -> bool:
         """Return False if a table reopens a finished match, or this node may not return to it."""
@@ -101,13 +161,14 @@ class OwnHistory:
             limits.append(LossLimit(limit.keys, player.bought_in, own.floor - player.bought_in))
         return limits
 
-    def missed_result(self, game: bytes, witness: bytes) -> tuple[HeldResult, Branch] | None:
-        """Return the result with which others have continued `game`, and its table, or None.
+    def missed_result(self, witness: bytes) -> MissedResult | None:
+        """Return the result with which others have continued this node's game, or None.
 
         The computer `witness` was a validator there. The result has a block, is verified and
         undecided, and takes at most the player's bets. It is not weaker than one that the player
         has confirmed.
         """
+        game = self._runtime.table.descriptor.continues or self._runtime.table.chain_id
         candidates = [
             held
             for held in self._results.held(self._group.id)
@@ -124,11 +185,11 @@ class OwnHistory:
         if is_weaker or tallied.takes_more_than_bets(held):
             return None
         summary = held.summary
-        if self._missed is None or self._missed[0].id != held.id:
+        if self._missed is None or self._missed.id != held.id:
             descriptor = decode_as(held.result.evidence, ResultEvidence).descriptor
             dealers = tuple(p.name for p in summary.players if p.identity in summary.validators)
             branch = Branch(chain_id=summary.chain_id, descriptor=descriptor, dealers=dealers)
-            self._missed = held, branch
+            self._missed = MissedResult(held.id, branch, self._ending_of(held))
         return self._missed if summary.player(self._group.identity) else None
 
 

@@ -31,7 +31,7 @@ from node.group.next_table.facts import (
 from node.group.next_table.move import OwnGame, OwnGameReader
 from node.group.next_table.offers import Offer
 from node.group.next_table.situation import Situation
-from node.group.next_table.states import Moved, Reason
+from node.group.next_table.states import Following, Moved, Reason
 from node.group.next_table.terms import continuing_terms, validate_terms
 from node.group.next_table.view import next_game_view, offer_text, offer_view
 from node.group.open_group import OpenGroup
@@ -123,7 +123,7 @@ class TableMember:
     async def serve(self) -> None:
         """Run the driver, and the tasks beside it, until cancelled.
 
-        Once the node has its next table, this stops the current one and returns.
+        Once the node has its next table or lobby, this stops the current one and returns.
 
         Raises:
             OperatorError: The roster or the next table cannot be stored.
@@ -137,7 +137,7 @@ class TableMember:
             nursery.start_soon(self._join_other_tables)
             nursery.start_soon(self._other_tables.search_lan, nursery, driver)
             try:
-                await driver.run()
+                await driver.run_at_table()
             finally:
                 nursery.cancel_scope.cancel()
         self.removals.withdraw_warnings()
@@ -221,7 +221,8 @@ class TableMember:
             rolls=runtime.progress[1], me=replica.player, quorum=quorum,
             stall=self.stall.read(quorum, can_vote=not (cannot_vote or runtime.is_suspended)),
             signatures=self._signatures.value, present=present, elsewhere=elsewhere,
-            other_tables=self._other_tables.read(), auto_joiners=group.enrolled(),
+            other_tables=self._other_tables.read(), other_lobbies=self._other_tables.read_lobbies(),
+            auto_joiners=group.enrolled(), read_ending=cache(self._other_tables.read_ending),
             removers=frozenset(self.removals.removers),
             has_removed_needed_validator=self.removals.is_suspended, cannot_vote=cannot_vote,
             is_halted=bool(runtime.halted), has_lost_records=replica.has_lost_records,
@@ -280,7 +281,7 @@ class TableMember:
                 self.next_game, offer=click.terms.id, has_agreed=True, must_confirm=False
             )
         group, requests = self._group, self.driver.requests
-        linked = {*heard_on(now.facts.links, members=True)}  # `quorum` follows from these.
+        linked = {*heard_on(now.facts.links, members=True)}, self.quorum.elsewhere
         shown = (
             self.next_game, self.offer, self.offer_text, linked, self.is_live,
             requests.version_text, requests.pending(), group.roster.removed,
@@ -417,9 +418,9 @@ class TableMember:
             OperatorError: The game is running or cannot continue, the offer has changed, or
                 `Driver.agree` failed.
         """
-        if (now := self._require_stopped(shown)) is None:
+        if (now := self._require_stopped(shown, takes_offer=not offer)) is None:
             return
-        driver, table = self.driver, now.facts.table
+        driver = self.driver
         screen = driver.screen(shown)
         if offer:
             if screen.terms is None or screen.terms.id != offer:
@@ -430,9 +431,10 @@ class TableMember:
             if chosen is None:
                 raise OperatorError(Text("offer_changed"))
             driver.step(AcceptOffer(chosen))
-        elif screen.is_game_over != table.is_game_over:
+            driver.step()  # The reply shows the result that the offer has confirmed.
+        elif not now.stop_reason or screen.is_game_over != now.is_game_over:
             raise OperatorError(Text("offer_changed"))
-        elif now.move.is_roll_held and not table.is_game_over:
+        elif now.move.is_roll_held and not now.is_game_over:
             raise OperatorError(Text("cannot_continue"))
         else:
             await driver.agree(shown, now.terms_to_play_on, without=without, is_proposal=True)
@@ -475,16 +477,16 @@ class TableMember:
         without = without or now.agreement.waiting_for
         await self.driver.agree(shown, now.click.terms, without=without, is_proposal=True)
 
-    def _require_stopped(self, shown: str) -> Situation | None:
+    def _require_stopped(self, shown: str, *, takes_offer: bool = False) -> Situation | None:
         """Return the situation after a new step, or None if the node already has its next table.
 
-        Raises `OperatorError` if the table can play.
+        Raises `OperatorError` if the table can play, unless the player `takes_offer` of a lobby.
         """
         self.driver.step()
         now = self.driver.situation
-        if isinstance(now.state, Moved):
+        if isinstance(now.state, Moved | Following):
             return None
-        if now.stop_reason:
+        if now.stop_reason or (takes_offer and now.offers.open):
             return now
         if now.facts.table.me is None:
             raise OperatorError(Text("still_catching_up"))

@@ -137,7 +137,7 @@ async def test_two_live_tables_exchange_results_and_keep_their_players(tmp_path:
 
 
 @pytest.mark.parametrize("kind", ["left", "ended", "stalled"])
-async def test_table_that_is_not_live_or_that_the_player_has_left_is_not_offered(
+async def test_no_seat_is_offered_at_a_table_that_is_not_live_or_that_the_player_has_left(
     tmp_path: Path, kind: str
 ) -> None:
     async with running_group(tmp_path) as group:
@@ -151,7 +151,8 @@ async def test_table_that_is_not_live_or_that_the_player_has_left_is_not_offered
             await wait_for(anna, lambda view: view.ended)
         carla = await group.start("Carla", group.table("Carla", "Anna"))
         await has_presence_of(carla, "Anna")
-        assert carla.view().offer is None
+        offer = carla.view().offer
+        assert offer is None or (kind, offer.kind) in {("left", "stored"), ("ended", "next_game")}
 
 
 @pytest.mark.parametrize("company", [(), ("Ben", "Stranger")], ids=["alone", "without a quorum"])

@@ -1,8 +1,7 @@
 """A computer returns to a game that others have continued, on loopback (PROTOCOL 15.5)."""
 
 import shutil
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from functools import partial
 from pathlib import Path
 
@@ -12,9 +11,8 @@ from msgspec.structs import replace
 from node.app.hosting import host_unattended
 from node.control.requests import NextGame, RemovePlayer, StartGame
 from node.errors import OperatorError
-from node.game.operations import PlaceBet, Sit
+from node.game.operations import Sit
 from node.game.params import JoinRule, encode_params
-from node.game.receipts import Receipt
 from node.game.state import GameState
 from node.group.autopilot.phone_start import tap_digest
 from node.group.autopilot.settings import Unattended
@@ -28,24 +26,29 @@ from node.group.roster import Entry
 from node.group.signature_store import SignatureStore
 from node.lifecycle.node import AtTable, Hosting, NodeOptions
 from node.network import backoff
-from node.replica.execution import _Transition
 from node.replica.genesis import chain_id_of
 from node.replica.membership import EndGame, SetLocked, SetVote
-from node.replica.mempool import AnyOperation
 from node.results.report import ID_CHARS
 from node.results.stored_games import delete_files, find_group
 from node.results.summary import Match, Status
 from node.storage.keystore import Keys
-from node.storage.table_file import load_table
 from node.storage.watermark import WATERMARK_FILE
 from node.views.table import TableView
+from tests.node.group.absences import (
+    PASS_BET,
+    counted_tables,
+    finish_match,
+    go_home,
+    play_on,
+    resume,
+    side_effect,
+)
 from tests.node.group.groups import (
     PARAMS,
     PLAN,
     Party,
     Player,
     code_of,
-    continue_with,
     crash_when_storing,
     end_game,
     party,
@@ -58,34 +61,11 @@ from tests.node.nodes import until
 
 pytestmark = pytest.mark.slow
 
-PASS_BET = PlaceBet(0, 1, 0, 10)
-
 
 @pytest.fixture(autouse=True)
 def short_waits(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("node.group.next_table.situation.ALONE_MS", 0)
     monkeypatch.setattr(backoff, "DIRECT", replace(backoff.DIRECT, second_dial=0.3, pause_max=0.3))
-
-
-async def go_home(*players: Player) -> None:
-    for player in players:
-        await player.go_home()
-
-
-def resume(*players: Player) -> None:
-    for player in players:
-        current = player.data_dir.current()
-        assert current is not None
-        player.node.resume(player.config, load_table(current.table))
-
-
-async def play_on(*players: Player) -> str:
-    """Continue with just these computers, and return the new table's id."""
-    view = await continue_with(*players)
-    await players[0].control.submit(
-        (Sit(0),) if not table_of(players[0]).is_seated else (PASS_BET,)
-    )
-    return view.chain
 
 
 async def move_running_game(cheater: Player) -> None:
@@ -115,26 +95,6 @@ async def accept(player: Player, words: str = "") -> str:
 
 def has_left(player: Player, view: TableView) -> bool:
     return player.data_dir.table_dir(bytes.fromhex(view.chain)).superseded.exists()
-
-
-def counted_tables(player: Player) -> list[str]:
-    games = player.node.results.games(table_of(player).group.id)
-    return [tables[-1].summary.chain_id.hex() for tables in games]
-
-
-@contextmanager
-def side_effect(trigger: AnyOperation, change: Callable[[GameState], None]) -> Iterator[None]:
-    """Let `trigger` also change the game. A block that some node has executed keeps its result."""
-    apply_member = _Transition._apply_member
-
-    def apply(transition: _Transition, player: int, operation: AnyOperation) -> Receipt:
-        if operation == trigger:
-            change(transition.game)
-        return apply_member(transition, player, operation)
-
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(_Transition, "_apply_member", apply)
-        yield
 
 
 async def rob_carla(*thieves: Player) -> None:
@@ -255,23 +215,6 @@ async def test_result_of_a_finished_game_counts_with_the_click(
         await carla.view(lambda view: view.ended != plays_again)
         assert finished in counted_tables(carla)
         assert has_left(carla, old)
-
-
-async def finish_match(*players: Player) -> str:
-    """Let the running validators skip to the end of the last hand. Return the table's id."""
-
-    def skip(game: GameState) -> None:
-        game.clock = replace(game.clock, hands=game.params.hands)
-
-    with side_effect(EndGame(), skip):
-        for player in players:
-            with suppress(OperatorError):  # The votes before it may have ended the game.
-                await player.control.submit((EndGame(),))
-        for player in players:
-            await player.view(
-                lambda view: view.ended and len(view.next_game.computers) == len(players)
-            )
-    return (await players[0].view()).chain
 
 
 @pytest.mark.parametrize("count", [3, 4])

@@ -22,7 +22,6 @@ from tests.node.group.groups import (
     PLAN,
     Party,
     Player,
-    end_game,
     party,
     roll,
     start,
@@ -160,19 +159,3 @@ async def test_held_roll_names_its_holder_and_only_an_explicit_command_ends_the_
         assert await type_line(ben, "accept") == "The next game has started."
         new = await together(anna, ben, after=old.chain)
         assert [player.stack for player in new.players] == [990, 990]
-
-
-async def test_player_at_an_ended_table_hears_of_the_lobby_of_the_next_game(tmp_path: Path) -> None:
-    async with party(tmp_path) as group:
-        anna, ben = await group.table("Anna", "Ben")
-        link, group_id = await anna.link(), table_of(anna).runtime.table.descriptor.group
-        old = await end_game(anna, ben)
-        await anna.go_home()
-        await anna.host(replace(PLAN, group=group_id))
-        told = await ben.view(lambda view: view.next_game.has_lobby)
-        assert told.next_game.text.startswith("Anna has opened a lobby for the next game.")
-        assert "`bitcraps join INVITE`" in told.next_game.text
-        await ben.go_home()
-        ben.join(link)
-        await start(anna, ben)
-        await together(anna, ben, after=old)

@@ -20,11 +20,13 @@ export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
  * @param {TableState} state
  */
 export function buildGame(state) {
-  const { offline, next_game: next } = state.view;
+  const { offline, elsewhere, next_game: next } = state.view;
   const view = {
     ...state.view,
     offline: offline.filter((name) => !next.removed_by.includes(name)),
+    elsewhere: elsewhere.filter((name) => !next.removed_by.includes(name)),
   };
+  const absent = [...view.offline, ...view.elsewhere];
   const { game, point, betting_areas: areas, totals } = state;
   const isCrowd = totals.players > LISTED_MAX;
   const awaitsTimer = view.match && (!view.rolls || view.match.is_quick); // R33
@@ -87,12 +89,15 @@ export function buildGame(state) {
     isCrowd,
     playerCount: isCrowd ? totals.players : members.filter((member) => !member.is_table).length,
     areOthersReady: !awaitsTimer && totals.betting <= Number(Boolean(me?.seated && !me.ready)),
-    waitingFor: view.quorum_shortfall > 0 && !view.ended ? view.offline : [],
+    waitingFor: view.quorum_shortfall > 0 && !view.ended ? absent : [],
+    absent,
     isHalted: isOwner && Boolean(view.halt_text),
     // The owner is told more, in the question whether to continue.
     isCutOff: state.service === "cut_off" && !view.ended && !(isOwner && hasControls),
     isLeftBehind:
-      isOwner && hasControls && (Boolean(view.offer) || view.next_game.declined.length > 0),
+      isOwner &&
+      hasControls &&
+      (Boolean(view.offer) || next.declined.length > 0 || (next.is_over && elsewhere.length > 0)),
     areas: new Map(areas.map((area) => [area.name, area])),
     betControls: new Map(state.bet_controls.map((control) => [control.name, control])),
     myBets: me ? stakesOf(me) : {},
@@ -121,11 +126,12 @@ const stakesOf = ({ bets }) => Object.fromEntries(bets.map((bet) => [bet.name, b
  *
  * @param {TableView} view
  * @param {number} index
- * @returns {"offline" | "watching" | "shooter" | "sitting-out" | "ready" | "betting"}
+ * @returns {"offline" | "elsewhere" | "watching" | "shooter" | "sitting-out" | "ready" | "betting"}
  */
 function playerStatus(view, index) {
   const player = view.players[index];
   if (view.offline.includes(player.name)) return "offline";
+  if (view.elsewhere.includes(player.name)) return "elsewhere";
   if (!player.seated) return "watching";
   if (index === view.shooter && !view.shooter_tentative) return "shooter";
   if (player.sits_out) return "sitting-out";

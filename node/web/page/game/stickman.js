@@ -192,7 +192,8 @@ function hintOf(game, result) {
  */
 function noticeTexts(game, key) {
   const removers = game.view.next_game.removed_by;
-  const names = removers.length ? removers : game.waitingFor;
+  const awaited = key === "elsewhere" ? game.view.elsewhere : game.waitingFor;
+  const names = removers.length ? removers : awaited;
   const values = {
     pausedBy: memberName(game.view.paused_by),
     name: formatNames(names),
@@ -259,6 +260,7 @@ function noticeKey(game) {
   // A table that has only just moved has no links yet.
   const isConnecting = game.view.height === game.startHeight && hasJustMoved(game);
   if (game.waitingFor.length && isConnecting) return "continuing";
+  if (game.waitingFor.length && game.view.elsewhere.length) return "elsewhere";
   if (isHeldUp(game)) return game.isCutOff ? "cutOff" : "paused";
   if (game.view.dice_text && !game.isSeated && !isBigScreen) return "severalDice";
   if (game.isBeingSeated) return "seating";

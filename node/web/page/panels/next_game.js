@@ -11,10 +11,13 @@ import { $, h } from "../ui/dom.js";
 import { post } from "./actions.js";
 import { agreementControls, statusLine } from "./agreement.js";
 import { againText, countdown, hasTapped, tapButton } from "./phone_start.js";
+import { openResult } from "./report/report.js";
 
 /** @import { Choice } from "./agreement.js" */
 
 const SHEET_CLASS = "stalled";
+/** @type {Choice} */
+const PLAY_AGAIN = { prefix: "panels.next.playAgain", fields: { action: "new" } };
 
 const state = {
   promptedFor: "", // The situation for which the dialog has opened by itself.
@@ -43,23 +46,75 @@ export const isStalled = () =>
   !(game.view.ended || game.isCutOff || game.view.next_game.removed_by.length) &&
   (game.waitingFor.length > 0 || game.view.next_game.is_possible);
 
+/** Return the button that shows how the game has ended elsewhere. @param {string} result */
+const resultButton = (result) =>
+  result &&
+  h("button.secondary", { onclick: () => openResult(result) }, t("panels.next.showResult"));
+
 /**
- * Return the way to the group's other table.
+ * Return an offer's news, and the labels of the buttons that accept and decline it.
  *
  * @param {Api<"OfferView">} offer
  */
-function offerControls({ names, terms, is_finished: isFinished, is_asking: isAsking }) {
-  const name = formatNames(names);
-  const refusal = t(isFinished ? "panels.next.declineResult" : "panels.next.declineOffer");
+function offerTexts({ kind, names, is_finished: isFinished }) {
+  const values = { name: formatNames(names), count: names.length };
+  const notNow = t("panels.next.notNow");
+  if (kind === "lobby") return [t("panels.next.lobby", values), t("panels.next.toLobby"), notNow];
+  if (kind === "stored") return [t("panels.next.stored", values), t("panels.next.toGame"), notNow];
+  if (kind === "next_game")
+    return [t("panels.next.atResults", values), t("panels.next.toNextGame"), notNow];
+  return isFinished
+    ? [
+        t("panels.next.finished", values),
+        t("panels.next.acceptResult"),
+        t("panels.next.declineResult"),
+      ]
+    : [t("panels.next.moved", values), t("panels.next.rejoin"), t("panels.next.declineOffer")];
+}
+
+/**
+ * Return the notice that offers the group's lobby at a table that can play on.
+ *
+ * @param {Api<"OfferView">} offer
+ * @returns {import("./notices.js").Notice}
+ */
+export function lobbyNotice(offer) {
+  const [news, accept, decline] = offerTexts(offer);
+  const { shown } = game.view.next_game;
+  return {
+    key: `lobby ${offer.names}`,
+    text: [news, ...offer.terms.map(nodeText)].join(" "),
+    isUrgent: true,
+    isQuestion: true,
+    accept: [accept, () => send({ shown })],
+    refuse: [decline, cancel],
+  };
+}
+
+/**
+ * Return the way to the group's other table, or to its lobby.
+ *
+ * @param {Api<"OfferView">} offer
+ */
+function offerControls(offer) {
+  const { kind, names, terms, result } = offer;
+  const [news, accept, refusal] = offerTexts(offer);
   const decline = h("button.secondary", { onclick: declineOffer }, refusal);
-  const count = names.length;
-  if (isAsking) return [statusLine(t("panels.next.asking", { name, count })), decline];
+  const sentences = terms.length > 0 && h("p", terms.map(nodeText).join(" "));
+  const values = { name: formatNames(names), count: names.length };
+  if (offer.is_asking && kind === "next_game")
+    return [
+      statusLine(t("panels.next.awaiting", values)),
+      sentences,
+      resultButton(result),
+      decline,
+    ];
+  if (offer.is_asking) return [statusLine(t("panels.next.asking", values)), decline];
   return [
-    statusLine(t(isFinished ? "panels.next.finished" : "panels.next.moved", { name, count })),
-    h("p", terms.map(nodeText).join(" ")),
-    primaryButton([t(isFinished ? "panels.next.acceptResult" : "panels.next.rejoin")], {
-      onclick: () => send({ shown: game.view.next_game.shown }),
-    }),
+    statusLine(news),
+    sentences,
+    primaryButton([accept], { onclick: () => send({ shown: game.view.next_game.shown }) }),
+    resultButton(result),
     !game.view.next_game.has_agreed && decline, // The agreement has its own Cancel.
   ];
 }
@@ -96,7 +151,7 @@ function controls(choices) {
   /** @type {Choice[]} */
   const answers = [{ ...choices[0], fields: { offer: next.offer }, hidesCaption }];
   // One player's proposal of a new game must not keep the others from finishing this one.
-  if (next.terms.length && next.consequences.length && !next.is_roll_held)
+  if (next.terms.length && next.consequences.length && !next.is_roll_held && !next.is_over)
     answers.push({ prefix: "panels.stalled.continue" });
   // The devices are listed only if there are other computers than the screen names anyway.
   const ownComputers = game.members
@@ -117,6 +172,7 @@ function controls(choices) {
       isSecondary: hasDeclined,
       listed,
     }),
+    resultButton(next.result),
     next.lacks_game && h("button.secondary", { onclick: cancel }, t("agreement.cancel")),
   ];
 }
@@ -138,8 +194,7 @@ export function playAgain() {
   }
   if (!isOwner)
     return h("div.play-again", why, proposal() || statusLine(t("panels.next.forGuests")));
-  /** @type {Choice[]} */
-  const choices = [{ prefix: "panels.next.playAgain", fields: { action: "new" } }];
+  const choices = [PLAY_AGAIN];
   if (!game.view.match) choices.push({ prefix: "panels.next.keepStacks" });
   return h("div.play-again", why, againStatus(), controls(choices));
 }
@@ -152,7 +207,7 @@ export function againStatus() {
 }
 
 function stalledSheet() {
-  const { next_game: next, offline, quorum_shortfall: shortfall } = game.view;
+  const { next_game: next, offline, elsewhere, quorum_shortfall: shortfall } = game.view;
   const endsGame = next.is_roll_held || next.lacks_game || next.terms.length > 0;
   /** @type {Choice} */
   const choice = endsGame
@@ -161,9 +216,11 @@ function stalledSheet() {
         fields: { action: "new", keep_stacks: true },
       }
     : { prefix: "panels.stalled.continue", hidesCaption: !continuesGame() };
-  const choices = () => h("div.choices wrapping", controls([choice]));
+  const choices = () => h("div.choices wrapping", controls([next.is_over ? PLAY_AGAIN : choice]));
+  if (isOwner && next.is_over && !game.view.offer)
+    return [t("panels.stalled.overTitle"), choices()];
   if (game.isLeftBehind) return [t("panels.stalled.movedTitle"), choices()];
-  const online = game.validators.filter((name) => !offline.includes(name));
+  const online = game.validators.filter((name) => !game.absent.includes(name));
   const isRemoval =
     next.disputed.length > 0 ||
     game.validators.some((name) => game.view.removed_names.includes(name));
@@ -173,7 +230,9 @@ function stalledSheet() {
       ? ["panels.stalled.removalTitle", "panels.stalled.removalWhy"]
       : ["panels.stalled.stuckTitle", "panels.stalled.stuckWhy"];
   const intro = [
-    t(title, { name: formatList(offline), count: offline.length }),
+    shortfall && elsewhere.length
+      ? t("panels.stalled.elsewhereTitle", { name: formatList(elsewhere), count: elsewhere.length })
+      : t(title, { name: formatList(offline), count: offline.length }),
     h("p", t(why, { needed: online.length + shortfall, count: game.validators.length })),
   ];
   if (!isOwner)
@@ -209,11 +268,11 @@ export function promptIfStalled() {
   if (state.isRequested) openStalled();
   const { next_game: next, offer } = game.view;
   // Whoever has declined to rejoin is not urged to split the game.
-  const isSuggested = next.is_suggested && (!game.isLeftBehind || next.offer);
+  const isSuggested = next.is_suggested && (!game.isLeftBehind || next.offer || next.is_over);
   const situation =
     isOwner && offer
-      ? "moved"
-      : isSuggested && `stalled ${isOwner ? [next.offer, next.must_confirm] : ""}`;
+      ? `moved ${offer.kind}`
+      : isSuggested && `stalled ${isOwner ? [next.offer, next.must_confirm, next.is_over] : ""}`;
   if (!situation || situation === state.promptedFor) return;
   state.promptedFor = situation;
   openStalled();

@@ -131,7 +131,9 @@ function playerRow(player, index, rank = 0) {
     ? nodeText(player.offence)
     : isUnderVote(index)
       ? t("panels.players.underVote")
-      : view.offline.includes(player.name) && t("panels.players.offline");
+      : view.elsewhere.includes(player.name)
+        ? t("panels.players.elsewhere")
+        : view.offline.includes(player.name) && t("panels.players.offline");
   const role =
     index === view.shooter
       ? t("panels.players.shooter")

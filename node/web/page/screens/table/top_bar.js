@@ -68,11 +68,13 @@ function inviteButton() {
 
 function trustButton(id = "trust") {
   const [level, values] = trustLevel(game);
+  const countsComputers = ["paused", "unanimous", "quorum"].includes(level);
+  const key = countsComputers && game.view.elsewhere.length ? "atTable" : `${level}.long`;
   return h(
     "button",
     { id, class: `trust hbox ${level}`, onclick: () => openSheet(trustSheet) },
     h("i.dot"),
-    h("span.on-wide", t(`bar.trust.${level}.long`, values)),
+    h("span.on-wide", t(`bar.trust.${key}`, values)),
     h("span.on-narrow", t(`bar.trust.${level}.short`, values)),
   );
 }
@@ -100,7 +102,9 @@ function trustSheet() {
   ];
   return [
     t(`table.trust.${level}.title`, values),
-    h("p", t(`table.trust.${level}.text`, values)),
+    level === "paused" && !game.view.offline.length
+      ? h("p", t("table.status.elsewhere.hint"))
+      : h("p", t(`table.trust.${level}.text`, values)),
     game.computers.length > 1 && level !== "unknown" && h("p", computersText()),
     game.startHeight > 0 && level !== "unknown" && h("p", dealersText(game)),
     guestSection,
@@ -126,7 +130,7 @@ function trustSheet() {
 function trustLevel(game) {
   const { names } = game.validatorSet;
   const count = names.length;
-  const online = Math.max(0, count - game.view.offline.length);
+  const online = Math.max(0, count - game.absent.length);
   if (game.verificationFailed) return ["failed", {}];
   if (game.hasUnknownDealers) return ["unknown", {}];
   if (game.waitingFor.length)
