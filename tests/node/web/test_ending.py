@@ -9,7 +9,9 @@ from playwright.sync_api import Page, expect
 
 from node.results.report import NewDevice
 from node.results.summary import Match
+from node.views.next_game import NextGameView
 from node.web.state.app_state import AppState
+from node.web.state.feed import game_page_state
 from tests.node.processes import UNTIMED_RULES
 from tests.node.web.accessibility import assert_accessible
 from tests.node.web.apps import App
@@ -18,9 +20,11 @@ from tests.node.web.layout import SMALL
 from tests.node.web.pages import shows, with_large_font
 from tests.node.web.phones import ask_for_seat
 from tests.node.web.playing import bet_on_field, place_first_bet
-from tests.node.web.staged_matches import ENDING, RULES, TARGET, show_ending
+from tests.node.web.staged_matches import ENDING, FINALE, RULES, TARGET, show_ending
 from tests.node.web.staged_tables import (
     Open,
+    player,
+    send_event,
     show,
 )
 
@@ -124,6 +128,32 @@ def test_result_starts_at_its_top_after_a_table_that_was_scrolled(show: Open) ->
     assert page.evaluate("scrollY") > 0
     show_ending(page, {"Anna": 5, "Ben": 9, "Carla": 1})
     expect(page.locator(".summary h1")).to_be_in_viewport(ratio=1)
+
+
+def test_result_takes_a_focus_that_was_anywhere_at_the_table(show: Open) -> None:
+    page = show(replace(FINALE, chain=ENDING.chain), RULES)
+    page.locator("#table button:visible").first.focus()
+    show_ending(page, {"Anna": 5, "Ben": 9})
+    expect(page.locator(".summary h1")).to_be_focused()
+
+
+@pytest.mark.parametrize("has_bet", [True, False])
+def test_play_again_lists_the_computers_only_if_one_has_not_played(
+    show: Open, *, has_bet: bool
+) -> None:
+    players = (player("Anna", 0, {}), player("Ben", 0, {"pass": 5} if has_bet else {}))
+    view = replace(
+        ENDING,
+        ended=True,
+        players=tuple(replace(each, is_ranked=False) for each in players),
+        next_game=NextGameView(is_possible=True, computers=("Anna", "Ben")),
+    )
+    page = show_ending(show(ENDING), {"Anna": 0, "Ben": -1})
+    send_event(page, "table", game_page_state(RULES, view))
+    expect(page.get_by_role("button", name="Play again")).to_be_visible()
+    expect(page.locator("#results .agreement").get_by_text("Computers")).to_have_count(
+        0 if has_bet else 1
+    )
 
 
 def test_ending_offers_to_merge_the_row_of_a_new_device(show: Open) -> None:

@@ -155,7 +155,10 @@ function controls(choices) {
     answers.push({ prefix: "panels.stalled.continue" });
   // The devices are listed only if there are other computers than the screen names anyway.
   const ownComputers = game.members
-    .filter(({ guest, is_ranked: isRanked, name }) => !guest && (isRanked || name === game.myName))
+    .filter(({ guest }) => !guest)
+    .filter(
+      ({ is_ranked: isRanked, bets, name }) => isRanked || bets.length || name === game.myName,
+    )
     .map(({ name }) => name);
   const listed = [...(game.view.ended ? ownComputers : next.dealers), ...next.phones];
   const hasDeclined = next.declined.length > 0;

@@ -12,7 +12,9 @@ export async function announceResult() {
   if (!heading?.isConnected) return;
   const isFirstTime = !heading.hasAttribute("tabindex");
   heading.tabIndex = -1;
-  if (isFirstTime && document.activeElement === document.body)
+  // A button of the hidden table keeps the focus until the browser has drawn the next frame.
+  const focus = document.activeElement;
+  if (isFirstTime && (focus === document.body || focus?.closest("[hidden]")))
     heading.focus({ preventScroll: true });
   const title = heading.textContent ?? "";
   // The score shares a line with the place, because a number alone says nothing.
