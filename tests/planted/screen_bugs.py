@@ -5,7 +5,7 @@ from typing import Any
 from msgspec.structs import replace
 
 from netsim.runner.patcher import Patcher
-from node.app import home
+from node.app import home_groups
 from node.game.rules import GameRules
 from node.results.game_report import Excerpts
 from node.views import table
@@ -147,4 +147,4 @@ def _networks_leaked(patcher: Patcher) -> None:
 @bug("home-miscounted", rule="screen", scenario=PARTY, seeds=30)
 def _home_miscounted(patcher: Patcher) -> None:
     """Home shows a game's losses as winnings."""
-    patcher.patch(home, "EarlierGame", lambda net, **fields: EarlierGame(net=-net, **fields))
+    patcher.patch(home_groups, "EarlierGame", lambda net, **rest: EarlierGame(net=-net, **rest))
