@@ -6,12 +6,13 @@ from typing import override
 import msgspec
 
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.nicknames import first_name
 from node.replica.genesis import Descriptor
 
 
 def person_of(nickname: str) -> str:
-    """Return a nickname without the ending that a computer has while it is used as the table."""
-    return nickname.removesuffix(" (table)")
+    """Return a player's first name, without the ending of a computer that is used as the table."""
+    return first_name(nickname).removesuffix(" (table)")
 
 
 class Founding(msgspec.Struct, frozen=True):
@@ -68,7 +69,7 @@ class Consents:
 
     def _is_asked_by_phones(self, descriptor: Descriptor) -> bool:
         """Return True if guests can have started this table for a computer that is their table."""
-        is_sole_table = [member.nickname for member in descriptor.members] == [
+        is_sole_table = [first_name(member.nickname) for member in descriptor.members] == [
             f"{self._name} (table)"
         ]
         in_favor = {name for name, keeps in self._taps.items() if keeps == descriptor.keeps_stacks}

@@ -10,9 +10,11 @@ from contextlib import contextmanager
 from typing import NoReturn
 
 import msgspec
+from msgspec.structs import force_setattr
 
 from netsim.checkers.consent import person_of
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.nicknames import first_name
 
 
 class Fact(enum.Enum):
@@ -46,6 +48,10 @@ class Decision(msgspec.Struct, frozen=True):
     subject: str = ""
     holds: bool | None = True
 
+    def __post_init__(self) -> None:
+        """Let a decision about a player outlast a change of name."""
+        force_setattr(self, "subject", first_name(self.subject))
+
 
 class Decisions:
     """What one player has decided. The checks raise `InvariantViolationError`.
@@ -68,7 +74,7 @@ class Decisions:
 
     def holds(self, fact: Fact, subject: str = "") -> bool | None:
         """Return whether a fact must be true, or None if it may be either."""
-        return self._about(fact).get(subject, False)
+        return self._about(fact).get(first_name(subject), False)
 
     def subjects(self, fact: Fact) -> list[str]:
         """Return the subjects for which `fact` must be true, in the order of first mention."""
@@ -104,6 +110,7 @@ class Decisions:
 
     def check_list(self, fact: Fact, shown: Collection[str]) -> None:
         """Check a screen that lists all the subjects of `fact`."""
+        shown = [*map(first_name, shown)]
         for subject in (*self._about(fact), *shown):
             self.check(fact, subject, shown=subject in shown)
 

@@ -7,9 +7,12 @@ from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
 import msgspec
+from msgspec.structs import replace
 
 from netsim.checkers.accounting import AccountingChecker
+from netsim.checkers.consent import person_of
 from netsim.checkers.invariants import InvariantViolationError
+from netsim.checkers.nicknames import first_name, renames_in
 from node.game.receipts import RollResult
 from node.results.game_report import GameCharts
 from node.results.standings import Standings
@@ -59,13 +62,23 @@ def expect(what: str, shown: object, right: object) -> None:
         raise InvariantViolationError(f"{what}: {shown}, but the ledger has {right}")
 
 
+def _under_row_names(table: CountedTable, shown: Standings) -> CountedTable:
+    """Return `table` with each member under the name of their row, if that name is their own."""
+    rows = {device: row.name for row in shown.players for device in row.devices}
+    nets = {}
+    for identity, (name, net) in zip(table.ledger.identities, table.nets.items(), strict=False):
+        row = rows.get(identity.hex(), name)
+        nets[row if first_name(row) == person_of(name) else name] = net
+    return replace(table, nets=nets)
+
+
 class CountedGame:
     """The table that counts for a game, and the standings that a node shows for it."""
 
     def __init__(self, tables: Sequence[CountedTable], shown: Standings) -> None:
         """Check that the node counts just one of the game's `tables`, since each has all of it."""
         expect("the number of a game's tables that count", len(tables), 1)
-        (table,) = tables
+        self.nicknames, table = tables[0].names, _under_row_names(tables[0], shown)
         self.table, self.shown, self._nets = table, shown, Counter(table.nets)
         uneven = {name for name, net in table.nets.items() if net}
         # As far as the summary shows (PROTOCOL 16.2).
@@ -186,6 +199,18 @@ def _check_places(what: str, shown: Standings, scores: Mapping[str, tuple[int, .
     expect(f"the number of places in {what}", shown.ranked, len(scores))
 
 
+def _check_names(names: Sequence[str], games: Sequence[CountedGame]) -> None:
+    """Check that each person has one row, under their newest name."""
+    people = [first_name(name) for name in names if first_name(name) == person_of(name)]
+    expect("the people with a row", sorted(people), sorted({*people}))
+    by_time = sorted(games, key=lambda game: game.table.time_ms)
+    nicknames = [name for game in by_time if game.table.time_ms for name in game.nicknames]
+    for name in (name for name in names if first_name(name) in people):
+        used = [each for each in nicknames if first_name(each) == first_name(name)]
+        if used and used[-1] == max(used, key=renames_in):  # Or else an old game was resumed.
+            expect("the name", name, used[-1])
+
+
 def check_group(shown: Standings, games: Sequence[CountedGame]) -> None:
     """Check a group's standings, given its games, whose own standings have been checked."""
     latest = max(games, key=lambda game: game.table.time_ms)
@@ -194,6 +219,7 @@ def check_group(shown: Standings, games: Sequence[CountedGame]) -> None:
     rows = [row for game in games for row in game.shown.players]
     names = sorted({row.name for row in rows})
     expect("the group's players", sorted(row.name for row in shown.players), names)
+    _check_names(names, games)
     for total in shown.players:
         own = [row for row in rows if row.name == total.name]
         expect(f"the wins of {total.name}", total.wins, wins[total.name])

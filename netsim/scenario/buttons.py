@@ -60,6 +60,7 @@ WHIMS: Mapping[str, str] = {
     "delete-game": "Delete the files of a finished game.",
     "reject-result": "Keep a peer's result out of the standings.",
     "browse": "Open the players, a bet's odds, a roll's proof or the standings.",
+    "rename": "Type a new name at Home, for the next table that the player opens or joins.",
 }
 """What people may also press although nothing calls for it."""
 

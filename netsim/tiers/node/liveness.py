@@ -3,6 +3,7 @@
 Each function returns a violation's message if its condition does not hold yet, and otherwise "".
 """
 
+from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from itertools import permutations
 from typing import override
@@ -364,9 +365,11 @@ def keeps_out(runtime: ProtocolRuntime, identity: bytes) -> bool:
 def shared_totals(report: StandingsReport) -> object:
     """Return what all must agree on. Each half keeps its own chips of a disputed match."""
     history = report.history
-    wins = {row.name: row.wins for row in history.players if row.wins}
+    wins, nets = Counter[str](), Counter[str]()
+    for row in history.players:  # A node may lack the game without a roll that has a newer name.
+        wins[person_of(row.name)] += row.wins
+        nets[person_of(row.name)] += row.net
     counted = (result for result in report.results if result.state not in UNCOUNTED)
     if any(result.no_winner == "disputed" for result in counted):
         return wins
-    nets = {row.name: row.net for row in history.players if row.net}
     return wins, nets, history.bank, history.on_hold

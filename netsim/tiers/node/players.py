@@ -12,6 +12,7 @@ import trio
 
 from netsim.checkers.consent import Founding, person_of
 from netsim.checkers.decisions import Decision, Fact
+from netsim.checkers.nicknames import next_name
 from netsim.cluster.players import Behavior, PacedPlayer
 from netsim.model.distributions import US_PER_S
 from netsim.tiers.node import buttons
@@ -41,6 +42,8 @@ LOOK_SECONDS = 1.0
 WARY_PROBABILITY = 2 / 3
 WARY_SECONDS = 20
 """How often, and for how long on average, a player holds out against a cheater's computer."""
+RENAMES = 1 / 3
+"""How often a player who looks at Home types a new name, if that whim is allowed."""
 PACED_ACTIONS = 2
 """Actions of each player per roll if the workload sets `roll_every`, besides the roll itself."""
 
@@ -271,9 +274,17 @@ class Player:
         if screen.lobby is not None:
             return self._choose_in_lobby(screen.lobby)
         if screen.stage == "home":
+            self._draw_name()
             return self._draw_whim(self._home_whims(screen)) or self._choose_at_home(screen)
         gives_up = self._has_waited_too_long("joining", screen.progress)
         return buttons.LEAVE_LOBBY if gives_up else None
+
+    def _draw_name(self) -> None:
+        """Draw whether the player types a new name at Home. A cheater's computer keeps its own."""
+        party, computer = self._party, self.computer
+        if computer.name not in party.cheaters and party.has_whim("rename", RENAMES, self._rng):
+            self._nickname = next_name(self._nickname)
+            party.note_press(computer.index, f"Change the name to {self._nickname}", "rename")
 
     def _join(self, button: str, friend: str, request: app.JoinTable) -> Press:
         names = [computer.name for computer in self._party.computers]
@@ -306,7 +317,9 @@ class Player:
         hosts = (each.name for each in party.expected_computers)
         wants_game = group is None or "play-again" in self._scenario.workload.buttons
         if wants_game and name == next(hosts, None):
-            return buttons.new_table(self._scenario, name, "" if group is None else group.id)
+            return buttons.new_table(
+                self._scenario, self._nickname, "" if group is None else group.id
+            )
         return None
 
     def _choose_in_lobby(self, lobby: LobbyState) -> Press | None:
