@@ -47,7 +47,7 @@ class TableWatcher:
         self._table: OpenTable | None = None  # Set once the node has caught up.
         self._changes = Watched(0)
         self._is_closed = False
-        self._missing: tuple[str, ...] = ()  # The absent validators, while there is no quorum.
+        self._missing = ""  # Names the absent validators, while there is no quorum.
         self._waits: list[trio.CancelScope] = []
         self._rolls = WeakValueDictionary[tuple[int, int], AwaitedRoll]()
 
@@ -72,7 +72,9 @@ class TableWatcher:
         if replica.player is not None and (has_ended or replica.is_caught_up):
             self._table = table
         shortfall, offline, elsewhere = absent_validators(runtime)
-        had_quorum, self._missing = not self._missing, offline + elsewhere if shortfall else ()
+        states = ("not connected", offline), ("not at this table", elsewhere)
+        absent = "; ".join(f"{state}: {', '.join(names)}" for state, names in states if names)
+        had_quorum, self._missing = not self._missing, absent if shortfall else ""
         if had_quorum != (not shortfall):
             for wait in self._waits:
                 wait.deadline = self._deadline()
@@ -145,6 +147,6 @@ class TableWatcher:
         if wait.cancelled_caught:
             raise OperatorError(
                 f"the table has had no quorum for {STALL_SECONDS} s: it cannot go on before more "
-                f"validators are back (not at this table: {', '.join(self._missing)})",
+                f"validators are back ({self._missing})",
                 ErrorCode.UNAVAILABLE,
             )

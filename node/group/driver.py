@@ -134,9 +134,14 @@ class Driver:
 
     @property
     def next_lobby(self) -> Invite | None:
-        """The invite of the lobby for which the player leaves this table, or None."""
-        state = self.machine.state
-        return state.invite if isinstance(state, Following) and self._failure is None else None
+        """An invite to the lobby for which the player leaves this table, or None.
+
+        It needs no secret, because the host knows this computer.
+        """
+        if not isinstance(state := self.machine.state, Following) or self._failure is not None:
+            return None
+        invite = Invite(self.group.id, state.lobby.host, b"", state.lobby.addresses)
+        return invite.with_internet(self.group.internet)
 
     @property
     def has_met_copy(self) -> bool:

@@ -18,7 +18,6 @@ from node.group.next_table.signatures import Signatures
 from node.group.next_table.terms import new_game_terms
 from node.group.presence import Computer, Presence, Terms
 from node.group.roster import Entry, Roster
-from node.network.invite import Invite
 from node.replica.membership import Member, Membership
 from node.results.people import People
 from node.storage.table_file import Table
@@ -201,9 +200,16 @@ class OtherTable(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class OtherLobby(msgspec.Struct, frozen=True):
-    """A lobby with valid terms that a known computer hosts. `missed` is as in `OtherTable`."""
+    """A lobby with valid terms that a known computer hosts.
 
-    invite: Invite
+    Attributes:
+        host: The identity key of that computer.
+        addresses: Where it listens.
+        missed: As in `OtherTable`.
+    """
+
+    host: bytes
+    addresses: tuple[str, ...]
     missed: MissedResult | None = None
 
 

@@ -28,7 +28,7 @@ from node.group.next_table.effects import (
     StoreJoinedTable,
     StoreSignatures,
 )
-from node.group.next_table.facts import Facts, TableFacts
+from node.group.next_table.facts import Facts, OtherLobby, TableFacts
 from node.group.next_table.lobby import Click, Screen
 from node.group.next_table.move import Move
 from node.group.next_table.offers import Offer, OfferMemory
@@ -46,7 +46,6 @@ from node.group.next_table.states import (
     Stopped,
     Syncing,
 )
-from node.network.invite import Invite
 from node.replica.genesis import Descriptor
 from node.storage.keystore import Keys
 from node.storage.table_file import Table, sign_accept
@@ -289,8 +288,8 @@ def _accept(now: Situation, offer: Offer, reason: enum.StrEnum) -> Change:
     """Follow an offer. Only that of a running table needs an answer before its result counts."""
     count = [CountResult(offer.result)] if offer.result else []
     match offer.destination:
-        case Invite() as invite:
-            return Change(Following(invite), reason, count)
+        case OtherLobby() as lobby:
+            return Change(Following(lobby), reason, count)
         case Table() as table:
             return Change(Moved(table), reason, [*count, ReopenTable(table)])
         case None if offer.kind == "next_game":

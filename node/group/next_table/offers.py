@@ -18,7 +18,6 @@ from node.group.next_table.lobby import has_founded_without
 from node.group.next_table.signatures import Signatures
 from node.group.presence import Computer
 from node.group.roster import Entry
-from node.network.invite import Invite
 from node.results.report import ID_CHARS
 from node.storage.table_file import Table
 from node.texts import Text, Wording
@@ -51,7 +50,7 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
         chain_id: The id of the table. For a lobby, it is the identity key of the host.
         meeting: How the table relates to the node's own, or None if it has another game.
         result: The id of the result of the node's own game that the move confirms, or empty.
-        destination: The invite of a lobby, or the table that an offer of the kind `stored` reopens.
+        destination: The lobby, or the table that an offer of the kind `stored` reopens.
     """
 
     inviter: bytes
@@ -59,7 +58,7 @@ class Offer(msgspec.Struct, frozen=True, kw_only=True):
     view: OfferView
     meeting: Meeting | None = None
     result: bytes = b""
-    destination: Invite | Table | None = None
+    destination: OtherLobby | Table | None = None
 
     @property
     def kind(self) -> OfferKind:
@@ -208,7 +207,7 @@ def find_offers(
             offers.append(_offer_of_other_game(facts, other, own, kind))
     for lobby in facts.table.other_lobbies:
         # Whoever prefers a running game to a lobby is not asked again during that game.
-        if not (has_company and lobby.invite.host in memory.declined_until_ms):
+        if not (has_company and lobby.host in memory.declined_until_ms):
             offers.append(_offer_of_lobby(facts, lobby, own))
     declined = [o for o in offers if _lasts(memory.declined_until_ms, o.inviter, facts.now_ms)]
     rivals |= {facts.known_name(offer.inviter) for offer in declined if offer.meeting}
@@ -337,9 +336,9 @@ def _offer_of_other_game(facts: Facts, other: OtherTable, own: Branch, kind: Off
 
 
 def _offer_of_lobby(facts: Facts, lobby: OtherLobby, own: Branch) -> Offer:
-    host = lobby.invite.host
+    host = lobby.host
     view = OfferView((facts.known_name(host),), kind="lobby")
-    offer = Offer(inviter=host, chain_id=host, view=view, destination=lobby.invite)
+    offer = Offer(inviter=host, chain_id=host, view=view, destination=lobby)
     return _with_own_game(offer, facts, own, lobby.missed)
 
 

@@ -18,9 +18,9 @@ from typing import TypeAlias
 
 import msgspec
 
+from node.group.next_table.facts import OtherLobby
 from node.group.next_table.lobby import Click
 from node.group.next_table.offers import Offer
-from node.network.invite import Invite
 from node.replica.genesis import Descriptor
 from node.storage.table_file import Table
 
@@ -124,7 +124,7 @@ class Moved(msgspec.Struct, frozen=True):
 class Following(msgspec.Struct, frozen=True):
     """The player has accepted the offer of a lobby. The node closes its table, and goes there."""
 
-    invite: Invite
+    lobby: OtherLobby
 
 
 State: TypeAlias = Playing | Stopped | Agreed | Syncing | Signed | Joining | Moved | Following

@@ -26,7 +26,6 @@ from node.group.presence import Presence
 from node.group.roles.own_history import OwnHistory, has_final_block
 from node.group.stored_tables import has_run, may_have_run
 from node.network import mdns
-from node.network.invite import Invite
 from node.proofs.checkpoint import Checkpoint
 from node.replica.genesis import ADDRESSES_MAX
 from node.runtime.runtime import ProtocolRuntime
@@ -83,19 +82,14 @@ class OtherTables:
         """Return the lobby of each known computer that is linked. A server enters none."""
         group = self._group
         return [
-            OtherLobby(self._invite_of(peer, presence), self._history.missed_result(identity))
+            OtherLobby(
+                identity, _addresses_of(peer, presence), self._history.missed_result(identity)
+            )
             for identity, (peer, presence) in group.peers.heard().items()
             for lobby in presence.hosted
             if not peer.is_member and group.knows(identity) and group.player.unattended is None
             if validate_terms(lobby.terms) is None
         ]
-
-    def _invite_of(self, peer: Peer, presence: Presence) -> Invite:
-        """Return an invite to a peer. It needs no secret, because that peer knows this computer."""
-        link, group = peer.link, self._group
-        reached = [link.remote] if link.path.name in {"tcp", "udp"} else []
-        addresses = tuple(dict.fromkeys((*reached, *presence.sender.addresses)))[:ADDRESSES_MAX]
-        return Invite(group.id, link.peer, b"", addresses).with_internet(group.internet)
 
     def read_ending(self) -> Ending | None:
         """Return the value of `TableFacts.read_ending`."""
@@ -181,3 +175,9 @@ class OtherTables:
             return NEW_NETWORK_PAUSE_SECONDS
         is_stalled = not (now.is_live or runtime.replica.final.membership.has_ended)
         return SEARCH_DELAY_SECONDS if is_stalled else SEARCH_SECONDS
+
+
+def _addresses_of(peer: Peer, presence: Presence) -> tuple[str, ...]:
+    """Return where a peer listens, beginning with the address at which it has answered."""
+    reached = [peer.link.remote] if peer.link.path.name in {"tcp", "udp"} else []
+    return tuple(dict.fromkeys((*reached, *presence.sender.addresses)))[:ADDRESSES_MAX]
