@@ -52,7 +52,7 @@ from node.views.finale import BetToWin, Ending, finale_of
 from node.views.lobby import JoinRequestView
 from node.views.needs import needs_of
 from node.views.restored import earlier_slots, stakes_in_play
-from node.views.table import PlayerView, RollView, TableView, TopWin, session_of
+from node.views.table import PayoutView, PlayerView, RollView, TableView, TopWin, session_of
 from node.web.http.budget import NextTurn
 from node.web.http.channel import Message, Piece
 from node.web.state.messages import DiceMessage, TableMessage
@@ -257,6 +257,12 @@ def _areas_document(areas: tuple[BettingArea, ...]) -> Json:
     return {str(position): msgspec.to_builtins(area) for position, area in enumerate(areas)}
 
 
+def _payouts_of(roll: RollView, slots: Sequence[int]) -> Sequence[PayoutView]:
+    """Return the payouts of a seat's members. Those of a single member are not copied."""
+    lists = [*filter(None, map(roll.payouts_by_player.get, slots))]
+    return lists[0] if len(lists) == 1 else [paid for each in lists for paid in each]
+
+
 def _may_pass_dice(rules: GameRules, view: TableView, me: int) -> bool:
     if not (0 <= me == view.shooter and view.betting and rules.may_pass_dice(view.board)):
         return False
@@ -404,7 +410,7 @@ class TablePart:
             own["recent_rolls"] = {
                 number: {"payouts": payouts}
                 for number, roll in self._rolls.items()
-                if (payouts := [paid for n in held for paid in roll.payouts_by_player.get(n, ())])
+                if (payouts := _payouts_of(roll, held))
             }
         bets = view.own_bets
         layout = _seat_layout(rules, board, tuple(bets.items()), view.rake_bp)
