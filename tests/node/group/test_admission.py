@@ -697,6 +697,7 @@ def test_validator_cannot_offer_a_guests_seat_under_another_name(
     device: str, listed: list[str]
 ) -> None:
     table = Table("Ann", "Mal")
+    table.membership.rules_version = 19  # Later rules refuse the approval itself.
     table.seat_phone("Gina")
     table.execute(1, Admit(signed(device, 1), 0, (2,)))
     assert table.approvers[0].listed == listed
