@@ -79,6 +79,8 @@ class JoinAsGuest(LiveRequest, frozen=True, tag="join"):
         )
         if isinstance(outcome, NameTaken):
             text = Text("join_name_taken", {"name": outcome.name})
+            if driver.group.player.unattended is not None and not facts.seats:
+                text = Text("join_name_taken_at_server", {"name": outcome.name})
             _count_refusal(caller, text)
             return JoinReply("refused", str(text), outcome, text=text)
         if isinstance(outcome, Held):

@@ -136,7 +136,7 @@ declare global {
   /** The block at which a game has left a table, with its place in that table's consensus. */
   type Origin = { block: Bytes; epoch: number; view: number };
   /** Why a node has no proof of a roll, as it says itself. */
-  type Gap = Partial<Pick<Api<"PayoutProof">, "gap" | "keepers">>;
+  type Gap = { gap?: Api<"PayoutProof">["gap"] | "restored"; keepers?: string[] };
   type BlockId = { chain: string; height: number };
   type ValidatorSet = Pick<Validators, "epoch" | "names">;
   /** `chips` has each player's net win, by the player's index. */

@@ -192,7 +192,7 @@ def test_guest_catches_up_on_rolls_after_a_minute_offline(visit: Visit, game: Ga
     expect(phone.locator(".verify-result")).to_contain_text("the house made it")
 
 
-def test_new_phone_gets_its_seat_and_stack_after_one_approval_even_at_a_locked_table(
+def test_new_phone_gets_its_seat_and_bet_after_one_approval_even_at_a_locked_table(
     visit: Visit, own_party: Party, tmp_path: Path
 ) -> None:
     lost = sit_down(visit, own_party.guest_url, "Gina")
@@ -214,6 +214,7 @@ def test_new_phone_gets_its_seat_and_stack_after_one_approval_even_at_a_locked_t
     question.get_by_role("button", name="Move seat").click()
     expect(lost.locator("#headline")).to_contain_text("moved to another device")
     expect(phone.locator("#players .me")).to_contain_text("You")
-    expect(phone.locator("#rail .stack strong")).to_have_text("10,000")
+    expect(phone.locator("#rail .stack strong")).to_have_text("9,995")
+    expect(phone.locator("#bet-field .my-chip")).to_have_text("5")
     standings = fetch(f"{own_party.guest_url}api/v1/report")[1]["standings"]
     assert [row["name"] for row in standings["game"]["players"]] == ["Gina"]

@@ -10,6 +10,7 @@
 
 import { errorText, LISTED_MAX } from "../lib/format.js";
 import { guestInvite, hasControls, isOwner } from "../lib/viewer.js";
+import { addStakes, withRestoredSeats } from "./restored.js";
 import { outcomesOf } from "./rolls.js";
 
 export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
@@ -22,7 +23,7 @@ export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
 export function buildGame(state) {
   const { offline, elsewhere, next_game: next } = state.view;
   const view = {
-    ...state.view,
+    ...withRestoredSeats(state.view),
     offline: offline.filter((name) => !next.removed_by.includes(name)),
     elsewhere: elsewhere.filter((name) => !next.removed_by.includes(name)),
   };
@@ -36,7 +37,7 @@ export function buildGame(state) {
       ...player,
       index,
       me: index === view.me,
-      stakes: stakesOf(player),
+      stakes: stakesOf([...player.bets, ...player.inherited]),
       status: playerStatus(view, index),
     }))
     // The leaders of a crowd keep their places while they are away.
@@ -100,7 +101,8 @@ export function buildGame(state) {
       (Boolean(view.offer) || next.declined.length > 0 || (next.is_over && elsewhere.length > 0)),
     areas: new Map(areas.map((area) => [area.name, area])),
     betControls: new Map(state.bet_controls.map((control) => [control.name, control])),
-    myBets: me ? stakesOf(me) : {},
+    myBets: stakesOf(me?.bets ?? []),
+    inheritedBets: stakesOf(me?.inherited ?? []),
     validators: view.players.filter((player) => player.votes).map((player) => player.name),
     computers: view.players
       .filter((player) => player.votes || !(player.guest || player.removed || player.cheated))
@@ -118,8 +120,8 @@ export function buildGame(state) {
 /** Return true if the page's node can make nothing final. @param {Game} game */
 export const isHeldUp = (game) => game.isCutOff || game.waitingFor.length > 0;
 
-/** @param {PlayerView} player */
-const stakesOf = ({ bets }) => Object.fromEntries(bets.map((bet) => [bet.name, bet.stake]));
+/** @param {PlayerView["bets"]} bets */
+const stakesOf = (bets) => addStakes(bets.map((bet) => [bet.name, bet.stake]));
 
 /**
  * Return the status that is shown beside a name, which is also the player's CSS class.
@@ -160,6 +162,7 @@ export function detectShooterChange(game, before) {
   const currentBefore = before.players.find((player) => player.name === current.name);
   if (before.view.shooter_tentative) return null; // That player never held the dice.
   if (game.isCrowd && !previousNow) return null; // The page cannot tell whether they have left.
+  if (game.members.some((member) => member.replaces.includes(previous.index))) return null;
   if (!previousNow?.seated) return { reason: "left", previous };
   return current.bets.length === (currentBefore?.bets.length ?? 0) && !currentBefore?.sits_out
     ? { reason: "passed", previous }

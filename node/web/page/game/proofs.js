@@ -117,6 +117,9 @@ export const gapOf = ({ gap, keepers }) => ({
 export const verifyRoll = (state, roll) =>
   compareWithProof(state, roll).catch(() => ({ isValid: null }));
 
+/** Return the slot whose account a payout has changed. @param {Roll["payouts"][number]} payout */
+const memberOf = ({ member, player }) => member ?? player;
+
 /** @type {typeof verifyRoll} Rejects if the node's reply is malformed. */
 async function compareWithProof(state, roll) {
   const { serial, number, dice, payouts } = roll;
@@ -131,7 +134,7 @@ async function compareWithProof(state, roll) {
   const { needsSeatProof, rolls, house, height } = await verifyClaim(state, parts);
   const signed = rolls?.find((settled) => settled.serial === serial && settled.number === number);
   if (needsSeatProof || signed?.chips === null) return { isValid: null };
-  const own = payouts.filter((payout) => payout.player === slot).map(({ chips }) => chips);
+  const own = payouts.filter((payout) => memberOf(payout) === slot).map(({ chips }) => chips);
   // The comparisons below would take "1" for 1, but the page would show the dice 1 and "1" as 11.
   const numbers = [...dice, ...payouts.flatMap((payout) => [payout.player, payout.chips])];
   const isValid =
@@ -141,6 +144,11 @@ async function compareWithProof(state, roll) {
     String(signed.dice) === String(dice) &&
     String(diceFromProof(parts.secrets, roll)) === String(dice) &&
     signed.chips === total(own);
+  // The proof covers one account, but a restored seat also shows the results of earlier ones.
+  const isCovered = payouts.every(
+    (payout) => !payout.chips || (payout.player === slot) === (memberOf(payout) === slot),
+  );
+  if (isValid && !isCovered) return { isValid: null, reason: { gap: "restored" } };
   const sharedHouse = state.view.has_one_operator ? "" : null; // Its computers have many names.
   return { isValid, house: house ?? sharedHouse, height, secrets: parts.secrets };
 }

@@ -105,6 +105,7 @@ function playerControls(player, index) {
   const mayRemove = isNeeded(player) ? !game.connectionError : isLive();
   return [
     player.guest &&
+      !game.view.has_one_operator &&
       h("button.compact", { onclick: () => openRestore(player.name) }, t("panels.players.restore")),
     h(
       "button.compact danger",

@@ -108,6 +108,7 @@ const hostOf = (game) => ({ name: memberName(game.host), me: isOwner });
  */
 export function uncheckedText(game, { gap, keepers = [] } = {}) {
   if (gap === "moved" && game.startHeight > 0) return t("table.settledByMove");
+  if (gap === "restored") return t("table.earlierDevice");
   if (gap !== "skipped") return aboutPlayer("table.notVerified", hostOf(game));
   const advice = keepers.length
     ? t("table.askKeepers", { names: formatNames(keepers) })

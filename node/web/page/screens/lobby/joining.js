@@ -253,6 +253,8 @@ function controls(key, values) {
   }
   if (["waiting", "held", "restoring"].includes(key)) return h("footer.wood", leaveButton());
   if (key !== "full" && key !== "locked") return null;
-  const restore = button("compact plain", t("lobby.restore"), showForm);
+  const restore = game.view.has_one_operator
+    ? h("small", t("lobby.noRestore"))
+    : button("compact plain", t("lobby.restore"), showForm);
   return h("footer.wood", h("p.problem", { role: "alert" }, joining.problem?.()), restore);
 }

@@ -5,6 +5,7 @@ import { betTitle, blockedReason, noBetsReason, plainBet } from "../../game/bets
 import { betting, placeBet, takeDown } from "../../game/betting.js";
 import { handDetail, handName } from "../../game/hands.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
+import { stakesInPlay } from "../../game/restored.js";
 import { aboutPlayer, ordinal, shortName, signed } from "../../lib/format.js";
 import { game, redraw } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
@@ -44,7 +45,7 @@ function titleOf(name) {
 /** Return the viewer's chips on a card, as `chipRow` takes them. @param {string} name */
 function stakesOn(name) {
   const names = [name, LINE_BETS[name.split(" ")[0]]];
-  const chips = total(names.map((each) => game.displayedBets[each] ?? 0));
+  const chips = total(names.map((each) => stakesInPlay(game)[each] ?? 0));
   const player = game.players.find(({ me }) => me);
   const isPending = names.some((each) => betting.pending[each]);
   return player && chips ? [{ player, chips, isPending }] : [];
@@ -54,7 +55,7 @@ function stakesOn(name) {
 function card(name) {
   const area = /** @type {BettingArea} */ (game.areas.get(name));
   const [n, stakes] = [cards.prices[name], stakesOn(name)];
-  const remedy = n ? "" : cardRemedy(game, name, removableBets());
+  const remedy = n || game.isRemoved ? "" : cardRemedy(game, name, removableBets());
   const limit = remedy && t(`plain.noBet.${remedy}.label`);
   const advice = remedy && remedy !== "topUp" && t(`plain.noBet.${remedy}.hint`);
   const refusal = noBetsReason(game) || (advice && `${titleOf(name)}: ${advice}`);
@@ -185,8 +186,8 @@ export function drawCards(match) {
   if (match.is_over) return patch($("felt"), h("h2.suspense", closingText()));
   const offered = offeredBets();
   updatePrices(offered);
-  const { point, isMember, displayedBets, places } = game;
-  const hasForecast = point && (Object.keys(displayedBets).length || places.some(Boolean));
+  const { point, isMember, places } = game;
+  const hasForecast = point && (Object.keys(stakesInPlay(game)).length || places.some(Boolean));
   const offer = updateBetToWin();
   const items = [point, 7].map((n) => (n === offer?.total ? betToWinItem(offer) : forecast(n)));
   patch(

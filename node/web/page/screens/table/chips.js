@@ -2,6 +2,7 @@
 
 import { TRAY_CHIPS } from "../../game/amounts.js";
 import { betting, selectChip } from "../../game/betting.js";
+import { stakesInPlay } from "../../game/restored.js";
 import { chips as formatChips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { isBigScreen } from "../../lib/viewer.js";
@@ -43,10 +44,10 @@ const EVERYONE = { index: Infinity, me: false };
  * @returns {(Stake["player"] & {stakes: Stakes})[]}
  */
 export function bettors() {
-  const { players, isCrowd, displayedBets, totals } = game;
+  const { players, isCrowd, totals } = game;
   const shown = players
     .filter(({ me, index }) => !isCrowd || me || index === state.highlightedIndex)
-    .map((player) => (player.me ? { ...player, stakes: displayedBets } : player));
+    .map((player) => (player.me ? { ...player, stakes: stakesInPlay(game) } : player));
   return isCrowd
     ? [...shown, { ...EVERYONE, name: t("table.crowd.everyone"), stakes: totals.chips }]
     : shown;

@@ -152,7 +152,9 @@ function onState(next, onGuestUpdate) {
   if (before?.connectionError) retryUncheckedRolls();
   game.rollValidity = checks.rollValidity;
   if (before && before.view.rolls !== view.rolls) startBettingRound();
-  if (before?.isMember && game.boughtIn > before.boughtIn) noteRebuy();
+  // Under rules version 19, an inherited bet that loses adds to the buy-ins too.
+  const mayHaveLost = before?.view.rolls !== view.rolls && view.players[view.me]?.replaces.length;
+  if (before?.isMember && game.boughtIn > before.boughtIn && !mayHaveLost) noteRebuy();
   if (betting.hasBetSinceRoll) game.winnings = {};
   if (connection.shouldSit && game.isMember && !game.connectionError && !game.isInOtherTab) {
     connection.shouldSit = false;

@@ -33,6 +33,7 @@ const bestOf = (slot) =>
 export function raceRows() {
   const players = game.view.players
     .map((player, slot) => ({ ...player, slot, me: slot === game.view.me, best: bestOf(slot) }))
+    .map((player) => ({ ...player, bets: [...player.bets, ...player.inherited] }))
     .filter((player) => !(player.removed || player.is_table))
     .sort((a, b) => Number(b.is_ranked) - Number(a.is_ranked) || b.net - a.net)
     .slice(0, game.isCrowd ? CROWD_ROWS : LISTED_MAX);

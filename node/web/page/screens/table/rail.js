@@ -1,6 +1,6 @@
 /** @file The rail: the viewer's stack, chips, tools and action buttons. */
 
-import { availableChips, chipsInPlay, suggestedStake } from "../../game/amounts.js";
+import { availableChips, suggestedStake } from "../../game/amounts.js";
 import { blockedReason } from "../../game/bets.js";
 import {
   betting,
@@ -18,9 +18,11 @@ import {
   updateTapGuard,
 } from "../../game/next_step.js";
 import { op, submit } from "../../game/operations.js";
+import { stakesInPlay } from "../../game/restored.js";
 import { countdownOf } from "../../game/stickman.js";
 import { chips } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
+import { total } from "../../lib/total.js";
 import { playHere } from "../../net/tabs.js";
 import { post } from "../../panels/actions.js";
 import { openStalled } from "../../panels/next_game.js";
@@ -151,7 +153,10 @@ export function drawRail() {
     return h(`button.${id} ${style}`, { id, "aria-disabled": ariaDisabled, onclick }, content);
   };
   if (!hidesResult(game))
-    rail.myChips = { available: availableChips(game), inPlay: chipsInPlay(game) };
+    rail.myChips = {
+      available: availableChips(game),
+      inPlay: total(Object.values(stakesInPlay(game))),
+    };
   const isBroke = step === "rebuy" && !rail.myChips.available;
   const countdown = !isBlocked && !betting.tool && countdownOf(game);
   // Screen readers get the countdown as an announcement.

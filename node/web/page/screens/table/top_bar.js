@@ -35,7 +35,8 @@ export function render({ app, game }) {
   const waiting = urgentNotices().length;
   const playersLabel = waiting ? t("bar.waiting", { count: waiting }) : t("bar.players");
   // Once a player of a match has bet, Invite and a calm badge are only in the players sheet.
-  const isPlaying = match && (game.rank > 0 || Object.keys(game.myBets).length > 0);
+  const isPlaying =
+    match && (game.rank > 0 || Object.keys({ ...game.myBets, ...game.inheritedBets }).length > 0);
   const isCalm = ["house", "operator", "unanimous", "quorum"].includes(level);
   // The online count is stale while the page is disconnected, and means nothing among bots.
   const isStale = game.connectionError || game.isCutOff || game.isInOtherTab || app.practice;
