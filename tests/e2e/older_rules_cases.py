@@ -16,6 +16,7 @@ from node.game.versions import NEWEST_RULES
 from node.group.cluster import Cluster
 from node.group.next_table.terms import continuing_terms, new_game_terms, with_valid_terms
 from node.group.presence import Computer, Consent, Presence, Terms
+from node.group.roster import Entry
 from node.group.stored_tables import store_new_table
 from node.network.invite import INVITE_PREFIX
 from node.replica.genesis import validate_descriptor
@@ -26,11 +27,13 @@ from tests.node.group.groups import (
     continue_with,
     end_game,
     party,
+    start,
     table_of,
     together,
     until_playing,
 )
 from tests.node.group.lobbies import KEYS
+from tests.node.nodes import until
 
 OLDER = NEWEST_RULES - 1
 NEW_PARAMS = replace(PARAMS, rebuys_max=7)
@@ -156,6 +159,46 @@ async def test_another_game_is_offered_only_with_the_newest_rules(
         heard = ann.node.group.peers.presences()[ben.keys.identity.public_key]
         assert heard.table[0].descriptor.version == params.rules_version
         assert bool((await ann.view()).offer) == is_offered
+
+
+@pytest.mark.parametrize("params", [OLD_PARAMS, NEW_PARAMS], ids=["older", "newest"])
+async def test_lobby_is_offered_only_with_the_newest_rules(tmp_path, params):
+    async with party(tmp_path) as group:
+        ann, ben = await group.player("Ann"), await group.player("Ben")
+        await resume_table(ann, ben)
+        for one, other in (ann, ben), (ben, ann):
+            known = table_of(one).group
+            known.set_roster(
+                known.roster.approve([Entry(other.keys.identity.public_key, other.name)])
+            )
+        await ann.go_home()
+        await ann.host(replace(PLAN, params=encode_params(params), group=known.id))
+        view = await ben.view(lambda view: view.elsewhere)
+        assert bool(view.offer) == (params is NEW_PARAMS)
+        if view.offer:
+            await ben.control.call(NextGame(shown=view.next_game.shown))
+            await start(ann, ben)
+            assert versions_at(ben) == {NEWEST_RULES}
+
+
+async def test_stored_game_with_older_rules_is_not_offered(tmp_path):
+    async with party(tmp_path) as group:
+        ann, ben = await group.player("Ann"), await group.player("Ben")
+        await resume_table(ann, ben)
+        old = table_of(ann).runtime.table
+        for player in ann, ben:
+            await player.go_home()
+        await resume_table(ann, ben, params=NEW_PARAMS)
+        await ann.go_home()
+        ann.node.resume(ann.config, old)
+        await ann.view(lambda view: view.offer)
+        await ann.control.call(NextGame(action="cancel"))
+        await continue_with(ann)
+        driver = table_of(ben).driver
+        await until(
+            lambda: any(t.branch.is_live for t in driver.situation.facts.table.other_tables)
+        )
+        assert (await ben.view()).offer is None
 
 
 def test_cluster_serves_its_stored_terms_with_the_newest_rules(tmp_path: Path) -> None:

@@ -7,9 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from node.network.address_book import dialable
 from node.network.invite import Invite, format_invite, parse_invite
 from node.storage.config import DataDir, load_internet
 from node.storage.keystore import Keys
+from node.storage.table_file import load_table
 from node.views.table import TableView
 from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.servers import Authority, Server, running_mosquitto
@@ -58,10 +60,16 @@ def test_group_plays_on_through_a_relay_without_a_new_invite(
         nodes.stop()
 
         # The next lobby inherits the relay, the secret and the player's choice.
-        anna = nodes.start("anna", "host", "--new-game", *BOT)
+        anna = nodes.start("anna", "host", "--new-game", "--seats", "2", *BOT)
         next_invite = parse_invite(read_until(anna.stdout, r"bitcraps\S+")[0])
         assert next_invite.internet == parse_invite(invite).internet
         assert next_invite.addresses == ()
+
+        # Ben starts in the old game, and follows to that lobby without showing his address.
+        nodes.start("ben", "run", *BOT)
+        nodes.wait_for("ben", lambda view: view.chain != new.chain and not view.quorum_shortfall)
+        followed = load_table(DataDir(nodes.data_dir("ben")).require_current().table)
+        assert not dialable(address for own in followed.addresses for address in own)
 
     settings = load_internet(DataDir(nodes.data_dir("carla")).require_current())
     assert settings is not None
