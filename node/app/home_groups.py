@@ -56,13 +56,15 @@ def _describe_group(tables: Sequence[StoredGame], node: Node, nickname: str) -> 
     group = tables[0].group
     results = node.results
     me = node.keys.identity.public_key
-    owner = name_key(nickname)
-    own_names = {name_key(table.name_of(me)) for table in tables}
+    own_names = {table.name_of(me) for table in tables}
+    owners = {name.removesuffix(TABLE_MARK) for name in own_names if name.endswith(TABLE_MARK)}
+    # A table's nickname may be shortened, and then fits other names with the same start.
+    if name_key(table_nickname(nickname)) in map(name_key, own_names):
+        owners.add(nickname)
+    phone_rows = {name_key(results.people(group).newest_name(name)) for name in owners}
 
     def is_me(row: PlayerStanding) -> bool:
-        # A table's nickname may be shortened, and then fits other names with the same start.
-        name = table_nickname(row.name) if name_key(row.name) == owner else row.name + TABLE_MARK
-        return me.hex() in row.devices or name_key(name) in own_names
+        return me.hex() in row.devices or name_key(row.name) in phone_rows
 
     summaries = {
         (group, game[0].summary.game): [results.people(group).named(held.summary) for held in game]

@@ -22,6 +22,7 @@ from node.lifecycle.node import NodeOptions
 from node.replica.mempool import sign_action
 from node.replica.names import table_nickname
 from node.results.result_store import ResultStore, Source
+from node.results.summary import NO_COLOR
 from node.settings.new_table import TableRequest
 from node.storage.config import read_config
 from node.storage.internet import NO_OPTIONS
@@ -211,6 +212,21 @@ async def test_home_counts_only_the_owners_row_for_a_table_with_a_shortened_name
         await anna.restart()
         (listed,) = anna.home.state.value.groups
         assert listed.people[listed.me].name == LONG_NAME
+
+
+async def test_home_counts_the_owners_phone_under_a_new_name(tmp_path):
+    async with party(tmp_path) as group:
+        anna = await app_of(group, tmp_path, "Anna")
+        me = anna.keys.identity.public_key
+        store = ResultStore(anna.data_dir.results, me)
+        for height, name in enumerate(("Anna", "Annie"), 1):
+            result = result_of(name, {"Anna (table)": 0, "Anna": 30}, height=height)
+            table, phone = result.summary.players
+            players = replace(table, identity=me, color=NO_COLOR), replace(phone, name=name)
+            store.add(replace(result, summary=replace(result.summary, players=players)), Source.OWN)
+        await anna.restart()
+        (listed,) = anna.home.state.value.groups
+        assert (listed.me, listed.people[0].name) == (0, "Annie")
 
 
 async def test_phones_start_the_next_match_at_a_computer_that_is_the_table(tmp_path: Path) -> None:

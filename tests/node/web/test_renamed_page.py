@@ -7,7 +7,9 @@ from playwright.sync_api import expect
 from consensus.crypto.signing import key_id
 from node.views.next_game import NextGameView
 from tests.node.processes import UNTIMED_RULES
-from tests.node.web.apps import roll_once, start_together
+from tests.node.web.apps import phone_link, roll_once, start_together
+from tests.node.web.conftest import play_one_roll
+from tests.node.web.phones import ask_for_seat, wait_for_seat
 from tests.node.web.staged_tables import FULL_TABLE, show
 from tests.stress.group_cluster import FRESH_TERMS, seated, settle
 
@@ -53,6 +55,35 @@ def test_player_who_types_a_new_name_at_home_stays_one_person(visit, start_app):
     anna.call("app/home", {})
     expect(host.locator("#home")).to_contain_text("Benjamin")
     expect(host.get_by_text("Ben", exact=True)).to_have_count(0)
+
+
+def test_phone_that_takes_a_new_name_in_the_next_lobby_keeps_its_row_and_stack(visit, start_app):
+    anna = start_app("Anna")
+    link = phone_link(anna.open_lobby(rules=UNTIMED_RULES))
+    phone = ask_for_seat(visit(link), "Zoe")
+    anna.wait_for(lambda state: len(state["lobby"]["players"]) == 2)
+    anna.start_game()
+    wait_for_seat(phone)
+    play_one_roll(link.partition("#")[0], phone)
+    anna.call("operations", {"op": "end_game"})
+    anna.wait_for_view(lambda view: view["ended"])
+    first = anna.call("standings")
+    (stack,) = (row["stack"] for row in first["game"]["players"] if row["name"] == "Zoe")
+    anna.call("app/home", {})
+    anna.wait_for_stage("home")
+    lobby = anna.open_lobby(group=first["group"]["id"], keep_stacks=True, rules=UNTIMED_RULES)
+
+    phone.goto("about:blank")
+    phone.goto(phone_link(lobby))
+    phone.get_by_role("button", name="Leave").click()
+    ask_for_seat(phone, "Zoey")
+    state = anna.wait_for(lambda state: state["lobby"]["players"][-1]["name"] == "Zoey")
+    assert (state["lobby"]["players"][-1]["note"], state["lobby"]["agreement"]["notes"]) == ("", [])
+    anna.start_game()
+    wait_for_seat(phone)
+    expect(phone.locator("#rail .stack strong")).to_have_text(f"{stack:,}")
+    rows = anna.call("standings")["history"]["players"]
+    assert {row["name"]: row["games"] for row in rows if row["name"] != "Anna"} == {"Zoey": 2}
 
 
 def test_latecomer_reads_that_it_joins_only_after_confirming(show, monkeypatch):
