@@ -128,6 +128,19 @@ async def test_player_who_pressed_home_returns_to_the_results(apps: Apps, has_ro
     await anna.wait_for_view(lambda view: len(view["next_game"]["computers"]) == 2)
 
 
+async def test_player_who_missed_the_game_on_the_results_is_seated_at_the_next(apps: Apps) -> None:
+    group, (anna, ben, cy) = await old_friends(apps, "anna", "ben", "cy")
+    await play(anna, cy, group=group)
+    missed = await chain_of(anna)
+    await ben.wait_for(lambda state: [p["kind"] for p in state["group_places"]] == ["results"])
+    await press_main_button(ben, "results")
+    await ben.wait_for(lambda state: "Waiting for the next one" in english(state["progress"]))
+    for app in anna, cy:
+        await app.call("next-game", {})
+    view = await anna.wait_for_view(lambda view: view["chain"] != missed)
+    assert await chain_of(ben) == view["chain"]
+
+
 async def test_restart_on_the_results_returns_there_only_on_the_same_evening(apps: Apps) -> None:
     anna, ben = players = await start(apps, "anna", "ben")
     await play(*players)
