@@ -140,8 +140,11 @@ def test_next_game_of_a_group_starts_from_its_last_rules(home: Page, app: App) -
     app.start_game()
     home.get_by_role("button", name="Players").wait_for()
     app.call("app/home", {})
-    expect(home.locator("#home .primary")).to_have_text("Next gameMonday")
+    expect(home.locator("#home .primary")).to_have_text("Back to the gameMonday · Unfinished")
     home.locator("#home .primary").click()
+    home.get_by_role("button", name="Players").wait_for()
+    app.call("app/home", {})
+    press(home, "Next game of Monday")
     for name in ("Crapless", "Fast"):  # More is open, because it has the chosen format.
         expect(home.get_by_role("radio", name=name)).to_be_checked()
     expect(home.locator("#rule-rebuys_max:visible")).to_have_value("1")
@@ -223,6 +226,8 @@ def test_home_leads_to_the_groups_place_and_resumes_only_its_last_game(show: Ope
     resume = page.get_by_role("button", name="Resume Friday")
     expect(page.locator(".group .list li")).to_have_count(2)
     expect(resume).to_have_count(1)
+    expect(page.locator("#game-0")).to_contain_text("Unfinished")
+    expect(page.locator("#next-game")).to_have_text("Next gameFriday")  # That game is old.
     place = GroupPlace(id="p", group="g", name="Friday", host="Anna", kind="results")
     send_event(page, "app", replace(state, group_places=(place,)))
     expect(page.locator("#next-game")).to_have_text("Back to the resultsFriday · With Anna")

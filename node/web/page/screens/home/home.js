@@ -19,6 +19,8 @@ import { state } from "./state.js";
 /** The number of a group's games that are listed until the player asks for all. */
 const PEOPLE_SHOWN = 32;
 const GAMES_SHOWN = 2;
+/** For this long, an unfinished game is more likely interrupted than abandoned. */
+const INTERRUPTED_MS = 24 * 3_600_000;
 
 /**
  * Return the screen for the stage "home".
@@ -48,10 +50,33 @@ const withName = (nickname, action) => (event) => {
   $("nickname").focus();
 };
 
-/** Return the texts of the large button that leads to a place. @param {Api<"GroupPlace">} place */
-function placeTexts({ kind, name, host }) {
-  const person = t(kind === "lobby" ? "home.hostedBy" : "home.through", { name: host });
-  return [t(`home.place.${kind}`), [name, person].filter(Boolean).join(" · ")];
+/**
+ * Return the large button, or null for a player without a group.
+ *
+ * @param {App} app
+ * @returns {?{texts: string[], action: (nickname: string) => unknown}}
+ */
+function mainButton({ group_places: [place], groups: [group] }) {
+  if (place) {
+    const { id, kind, name, host } = place;
+    const person = t(kind === "lobby" ? "home.hostedBy" : "home.through", { name: host });
+    return {
+      texts: [t(`home.place.${kind}`), [name, person].filter(Boolean).join(" · ")],
+      action: (nickname) => send("start", "join", { nickname, nearby: id }),
+    };
+  }
+  if (!group) return null;
+  const [last] = group.games;
+  if (last?.can_resume && Date.now() - last.date_ms < INTERRUPTED_MS) {
+    return {
+      texts: [t("home.place.game"), `${last.name} · ${t("home.unfinished")}`],
+      action: () => send("start", "resume", { id: last.id }),
+    };
+  }
+  return {
+    texts: [t("home.nextGame.label"), group.name],
+    action: (nickname) => openForm(nickname, group),
+  };
 }
 
 /** @param {App} app @param {string} nickname */
@@ -64,12 +89,8 @@ function welcome(app, nickname) {
   const onclick = withName(nickname, (name) =>
     send("start", "practice", { nickname: name, name: t("home.practiceTable") }),
   );
-  const [group] = app.groups;
-  const [place] = app.group_places;
-  const onsubmit = withName(nickname, (name) =>
-    place ? send("start", "join", { nickname: name, nearby: place.id }) : openForm(name, group),
-  );
-  const texts = place ? placeTexts(place) : group && [t("home.nextGame.label"), group.name];
+  const main = mainButton(app);
+  const onsubmit = withName(nickname, main?.action ?? openForm);
   const newTable = { id: "open-form", type: "button", onclick: withName(nickname, openForm) };
   const field = { id: "nickname", value: nickname, autocomplete: "nickname", oninput };
   return h(
@@ -82,10 +103,10 @@ function welcome(app, nickname) {
       h("h1", t("home.headline")),
       h("p.lead", t("home.lead")),
       checkedField(t("home.name"), field, ownNameProblem(nickname)),
-      texts && primaryButton(texts, { id: "next-game" }),
+      main && primaryButton(main.texts, { id: "next-game" }),
       h(
         "div.pair",
-        texts
+        main
           ? h("button.secondary", newTable, t("home.newTable"))
           : primaryButton([t("home.newTable")], { id: "open-form" }),
         h("button.secondary", { type: "button", onclick }, t("home.practice")),
@@ -250,10 +271,11 @@ function gameRow(game, canResume, canDelete) {
     `game-${id}`,
     winners.length ? t("home.won", { names: formatNames(winners), count: winners.length }) : name,
     [
+      canResume && t("home.unfinished"),
       dateMs && shortDate(dateMs),
       t("home.players", { count: players }),
       game.has_no_winner && t("home.noWinner"),
-      game.net && t("home.yourResult", { net: signed(game.net) }),
+      game.net && t(canResume ? "home.soFar" : "home.yourResult", { net: signed(game.net) }),
       game.has_older_rules && t("home.olderRules"),
     ],
     game.has_result && rowButton("home.results", name, () => openResult(id)),
