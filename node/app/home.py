@@ -379,7 +379,7 @@ class Home(OwnerPage):
         if game is None or (table := self._table_to_resume(game)) is None:
             raise OperatorError(Text("game_gone"), ErrorCode.NOT_FOUND)
         guest_group = load_app_settings(self._data_dir).guest_group
-        self._node.resume(self._config(), table)
+        self._node.resume(self._config(_saved_nickname(self._data_dir) or None), table)
         had_guests = self._serves_guests_again(guest_group)
         self._leave_home(self._follow_node, Text("progress_returning"), opens_guests=had_guests)
 

@@ -80,6 +80,11 @@ class Labels(Record, frozen=True):
 NO_LABELS = Labels()
 
 
+def _first_played(tables: Sequence[HeldResult]) -> HeldResult:
+    """Return a game's first table that has a block, or else its first table."""
+    return next((held for held in tables if held.summary.time_ms), tables[0])
+
+
 def _games_before(click: Recognition, games: Sequence[Sequence[HeldResult]]) -> set[bytes]:
     """Return the ids of the games that `click` does not cover. `games` are in their order.
 
@@ -88,7 +93,7 @@ def _games_before(click: Recognition, games: Sequence[Sequence[HeldResult]]) -> 
     """
     earlier = set(click.earlier)
     for tables in games:
-        first = tables[0].summary
+        first = _first_played(tables).summary
         if all(held.source != Source.OWN for held in tables):
             if first.time_ms < click.time_ms:
                 earlier.add(first.game)
@@ -111,7 +116,7 @@ class People:
         self._me, self._aliases = own_identity(results), dict(labels.aliases)
         self._restored = {held.summary.chain_id: {*held.result.restored} for held in results}
         games = games_of(results)
-        first_tables = [tables[0] for tables in games]  # A continued game keeps its first place.
+        first_tables = [*map(_first_played, games)]  # A continued game keeps its first place.
         starts = GameOrder(first_tables, first_tables)
         games = sorted(games, key=lambda tables: starts.place(tables[0].summary.game))
         clicks = [(c, _games_before(c, games)) for c in labels.recognitions if c.group == group]
@@ -123,7 +128,7 @@ class People:
         """For each recognized key and name, the games that its first click does not cover."""
 
         def order(tables: Sequence[HeldResult]) -> tuple[int, bool, int]:
-            first = tables[0].summary
+            first = _first_played(tables).summary
             clicks_before = sum(first.game not in earlier for _, earlier in clicks)
             return clicks_before, not first.time_ms, starts.place(first.game)
 

@@ -83,6 +83,15 @@ def test_result_that_does_not_count_renames_nobody(store):
     assert not store.people(GROUP).has_name("Loser")
 
 
+def test_game_whose_first_table_never_started_keeps_its_place(store):
+    unstarted, continued = game(11, {"Gina": 0}), game(12, {"Gina": 4})
+    moved = replace(continued.summary, continues=unstarted.summary.chain_id)
+    store.add(replace(unstarted, summary=replace(unstarted.summary, time_ms=0)), Source.OWN)
+    store.add(replace(continued, summary=moved), Source.OWN)
+    play(store, {"Gina>Tina": 5})
+    assert rows(store)["Tina"] == 39
+
+
 def test_table_that_never_starts_renames_nobody(store):
     unstarted = game(11, {"Gina>Tina": 0})
     store.add(replace(unstarted, summary=replace(unstarted.summary, time_ms=0)), Source.OWN)
