@@ -134,7 +134,7 @@ declare global {
   /** `gameId` is the id of the first table. `lastHeights` has each table's last block that counts. */
   type Lineage = { gameId: string; startHeight: number; lastHeights: Map<string, number> };
   /** The block at which a game has left a table, with its place in that table's consensus. */
-  type Origin = { block: Bytes; epoch: number; view: number };
+  type TableOrigin = { block: Bytes; epoch: number; view: number };
   /** Why a node has no proof of a roll, as it says itself. */
   type Gap = { gap?: Api<"PayoutProof">["gap"] | "restored"; keepers?: string[] };
   type BlockId = { chain: string; height: number };

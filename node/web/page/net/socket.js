@@ -28,7 +28,7 @@ export class LiveSocket {
   idleTimeoutMs = IDLE_TIMEOUT_MS;
   #listener;
   #lifetime = new AbortController();
-  /** @type {?(text: string) => void} */
+  /** @type {((text: string) => void) | null} */
   #send = null;
   /** @type {?ReturnType<typeof createStateReader>} Null from a hello until its first patch. */
   #readState = null;

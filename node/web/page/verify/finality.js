@@ -166,7 +166,7 @@ function verifyCertificate(validators, certificate, view, hash, kind = FINALIZE)
  *
  * @param {Validators} validators
  * @param {Bytes} finality
- * @param {Origin} [origin] Where the game has left the validators' table, if it has.
+ * @param {TableOrigin} [origin] Where the game has left the validators' table, if it has.
  */
 function verifyFinality(validators, finality, origin) {
   const [first, path, certificate] = decode(finality);
@@ -280,7 +280,7 @@ function readHistory(leaf, root, slot) {
  * @param {Validators} validators
  * @param {Decoded[]} proof
  * @param {{slot: number, account: Bytes}} player A negative slot needs no account, and wins 0.
- * @param {Origin} [origin] Where the game has left the validators' table, if it has.
+ * @param {TableOrigin} [origin] Where the game has left the validators' table, if it has.
  * @returns {SettledRoll[]}
  */
 export function readRolls(validators, [finality, roots, leaves], { slot, account }, origin) {

@@ -30,8 +30,8 @@ export function lineageOf(chain, descriptor) {
  *
  * @param {Bytes} descriptor
  * @param {Api<"OriginProof">} proof
- * @returns {?{epochs: Validators[], origin: Origin}} Null unless the descriptor names that table.
- *   It names only the last few.
+ * @returns {?{epochs: Validators[], origin: TableOrigin}} Null unless the descriptor names that
+ *   table. It names only the last few.
  */
 export function verifyOrigin(descriptor, proof) {
   const epochs = [genesisValidators(fromHex(proof.descriptor))];

@@ -25,7 +25,7 @@ export const state = {
     status: "", // That of the latest `JoinReply`.
     /** @type {Api<"JoinReply">["held"]} Why the guest has to wait for a seat. */
     held: "",
-    /** @type {?() => string} Returns why the last request was refused, or not sent. */
+    /** @type {(() => string) | null} Returns why the last request was refused, or not sent. */
     problem: null,
     problemCode: "", // That of the node's text for `problem`.
     /** @type {Api<"NameTaken"> | undefined} Who has the name that was entered, if anybody. */
