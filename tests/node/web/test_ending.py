@@ -9,6 +9,7 @@ from playwright.sync_api import Page, expect
 
 from node.results.report import NewDevice
 from node.results.summary import Match
+from node.views.lobby import JoinRequestView
 from node.views.next_game import NextGameView
 from node.web.state.app_state import AppState
 from node.web.state.feed import game_page_state
@@ -154,6 +155,15 @@ def test_play_again_lists_the_computers_only_if_one_has_not_played(
     expect(page.locator("#results .agreement").get_by_text("Computers")).to_have_count(
         0 if has_bet else 1
     )
+
+
+def test_question_about_the_game_does_not_cover_its_result(show: Open) -> None:
+    request = JoinRequestView(id="1", key="", name="Ben", guest=True, stack=0, replaces=(1,))
+    page = show(replace(ENDING, join_requests=(request,)))
+    page.get_by_role("button", name="Restore seat").click()
+    expect(page.get_by_role("button", name="Move seat")).to_be_visible()
+    show_ending(page, {"Anna": 5, "Ben": 9})
+    expect(page.locator("#confirm")).to_be_hidden()
 
 
 def test_ending_offers_to_merge_the_row_of_a_new_device(show: Open) -> None:

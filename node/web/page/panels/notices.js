@@ -6,7 +6,7 @@ import { isOwner } from "../lib/viewer.js";
 import { t } from "../texts/catalog.js";
 import { singleClick } from "../ui/controls.js";
 import { cue } from "../ui/cues.js";
-import { closeSheet, setDialogNotices } from "../ui/dialog.js";
+import { closeConfirm, closeSheet, setDialogNotices } from "../ui/dialog.js";
 import { h } from "../ui/dom.js";
 import { avatar, colorOf } from "../ui/player.js";
 import * as actions from "./actions.js";
@@ -238,8 +238,11 @@ export function warningList({ app, game }) {
 
 /** Return the notices that appear above every screen. Also sets the title and opens prompts. */
 export function renderOverlay() {
-  // A sheet that was open during the game would cover its result.
-  if (state.wasRunning && game?.view.ended) closeSheet();
+  // A dialog that was open during the game would cover its result.
+  if (state.wasRunning && game?.view.ended) {
+    closeSheet();
+    closeConfirm();
+  }
   state.wasRunning = Boolean(game) && !game.view.ended;
   setDialogNotices(noticeList);
   announceNotices();

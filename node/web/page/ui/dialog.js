@@ -41,6 +41,9 @@ export function openSheet(render, className = "") {
 
 export const closeSheet = () => $("sheet").close();
 
+/** Withdraw the open question, if there is one. Its answer is then no. */
+export const closeConfirm = () => $("confirm").close();
+
 /** Draw the sheet again if it is open. */
 export function refreshSheet() {
   if ($("sheet").open) drawSheet();
