@@ -42,7 +42,7 @@ FOLDER_DEPTH_MAX = 2
 """How far below a given path the data directories of nodes are looked for."""
 NOT_REPLAYED = (
     "timeouts, refusals, payouts, the contents of a node's own blocks, the unsigned messages that "
-    "it sent, and the dice unless you give its data directory"
+    "it sent, and, in a bundle, the dice"
 )
 """What only a replay shows."""
 NO_STALLS = "a node has not saved a summary of all that time, so stalls may be missing"
@@ -405,7 +405,7 @@ class _RunReplay:
             if self._has_diverged
             else f"this version cannot replay a recording of {maker}"
         )
-        return ReplayGap("", f"{cause}; these are missing: {NOT_REPLAYED}; that program shows them")
+        return ReplayGap("", f"{cause}; only that program shows {NOT_REPLAYED}")
 
 
 def _decode_replayed(encoded: bytes) -> ReplayedReports:

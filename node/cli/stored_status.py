@@ -48,8 +48,10 @@ def result_lines(fields: dict[str, Any]) -> list[str]:
         players = (
             f"{each['name']} {each['stack']:,} ({each['net']:+,})" for each in result["players"]
         )
-        text = f"{result['status']}, as stored at block {result['height']}: {', '.join(players)}"
-    return [f"result  {text.removesuffix(': ')}", f"rules   {fields['reason']}"]
+        text = f"{result['status']}, as stored at block {result['height']}"
+        if result["players"]:
+            text += f": {', '.join(players)}; open bets at their cash-out value"
+    return [f"result  {text}", f"rules   {fields['reason']}"]
 
 
 def stored_status(
