@@ -40,6 +40,7 @@ from node.terminal.status_text import removed_text, waiting_text
 from node.views.columns import isolate_names
 from node.views.diagnosis import diagnosis_to_dict, pause_text
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
+from node.views.unapproved import unapproved_warning
 from node.views.wording import as_sentence, fault_tolerance_text
 from transport.base import BROKER_PATH
 
@@ -83,7 +84,9 @@ def status(
             )
             return
         if missing and why:
-            raise OperatorError(f"no node can run at this table: {missing}")
+            raise OperatorError(
+                f"no node can run at this table: {missing}; without --why, status shows its result"
+            )
     if missing:
         report = stored_status(data_dir, table_dir, table, missing)
         click.echo(json.dumps(report) if as_json else isolate_names(_stored_text(report, table)))
@@ -235,6 +238,8 @@ def _node_text(live: dict[str, Any] | None) -> str:
     elif live["quorum_shortfall"]:
         absent = live["offline"], live.get("elsewhere", ())
         texts.append(waiting_text(live["quorum_shortfall"], *absent))
+    if names := live.get("unapproved"):
+        texts.append(f"{unapproved_warning(names)} To bet, run `bitcraps play -c approve`.")
     if live["clock"]:
         texts.append(as_sentence(live["clock"]))
     return " ".join(["running.", *texts] if texts else ["running"])

@@ -119,7 +119,7 @@ def member_notices(view: TableView) -> list[str]:
     active = [player for player in view.players if not player.removed]
     replaced = replaced_slots(view.players)
     for names, predicates in (
-        ([p.name for p in active if not p.votes and not p.wants_vote and not p.cheated],
+        ([p.name for p in active if p.seated and not (p.votes or p.wants_vote or p.cheated)],
          ("is playing without voting", "are playing without voting")),
         ([p.name for p in active if p.wants_vote and not (p.votes or p.inactive)],
          ("is waiting to vote", "are waiting to vote")),
@@ -187,6 +187,8 @@ def turn_text(view: TableView) -> str:
         if not view.own.rebuy:
             return "You're out of chips, and you can't rebuy in this game."
         return f"You're out of chips: type `rebuy` for {view.own.rebuy:,} more."
+    if view.unapproved and not (view.shooter == view.me and view.own.bets):
+        return "You can make no new bet until you type `approve`."
     if view.shooter < 0:
         return f"No shooter yet: the shooter needs {view.shooter_requirement}."
     return _quick_roll_text(view) if view.is_quick else _betting_text(view)

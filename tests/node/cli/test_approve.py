@@ -3,7 +3,8 @@
 import pytest
 from msgspec.structs import replace
 
-from node.control.requests import GetInvite
+from node.cli.status import _node_text
+from node.control.requests import GetDiagnosis, GetInvite, GetStatus
 from node.terminal.table_text import describe_changes, render_table
 from node.texts import NAMES_LISTED_MAX
 from node.views.next_game import NextGameView
@@ -33,6 +34,11 @@ async def test_bet_is_refused_until_the_player_approves(computers, command):
     await computers.view("Anna", lambda view: view.unapproved)
     assert "Type `approve`, or `leave table`." in in_one_line(await computers.type("Anna", "table"))
     await computers.type("Anna", "sit")
+    assert "no new bet until you type `approve`" in await computers.type("Anna", "table")
+    status = _node_text(await computers.call("Anna", GetStatus()))
+    assert "Max" in status
+    assert "To bet, run `bitcraps play -c approve`" in status
+    assert "until you approve Max" in (await computers.call("Anna", GetDiagnosis()))["player"]
     refusal = in_one_line(await computers.type("Anna", "pass 10", code=1))
     assert "until you approve Max, who could help to choose the dice: type `approve`" in refusal
     assert "You approved Max." in await computers.type("Anna", command)
@@ -47,6 +53,14 @@ def test_question_names_every_computer_once_it_arises():
         assert all(name in in_one_line(text) for name in names)
         assert "stay at risk" in in_one_line(text)
     assert not describe_changes(after, after)
+
+
+@pytest.mark.parametrize("is_seated", [True, False])
+def test_only_a_seated_player_is_said_to_play_without_voting(is_seated):
+    view = table_of(2, me=0)
+    follower = replace(view.players[1], votes=False, wants_vote=False, seated=is_seated)
+    text = render_table(replace(view, players=(view.players[0], follower)))
+    assert ("is playing without voting" in text) == is_seated
 
 
 def test_finished_game_says_whom_the_next_one_would_approve():
