@@ -30,6 +30,8 @@ RULES = {
     "decision": "A node does what its player has decided and no more, also after a restart.",
     "approval": "A node takes no new bet beside a computer that its player has not approved.",
     "split": "After healing, the branches of a game unite, and a lone node joins the others.",
+    "offered": "After healing, a nearby member is offered the group's only lobby or table in 60 s.",
+    "connected": "No screen calls a computer not connected while it has a working link.",
     "standings": "Nodes at one table reach equal standings, which match the independent ledger.",
     "screen": "What a page states or forecasts matches the ledger, is current, and is no secret.",
     "phone": "A phone is told its true results, and after healing has a seat and can fail over.",

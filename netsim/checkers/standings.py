@@ -3,6 +3,7 @@
 The checks raise `InvariantViolationError`. They share only the types of the reports with the node.
 """
 
+import re
 from collections import Counter
 from collections.abc import Iterable, Mapping, Sequence
 
@@ -19,13 +20,16 @@ from node.results.standings import Standings
 
 HOT_ROLLS = 6
 """The length from which a hand that has made a point earns an award."""
+KEY_CHARS = 8
+"""How much of a new device's key the name of its row has."""
 
 
 class CountedTable(msgspec.Struct, frozen=True, kw_only=True):
     """A game up to the block of the table that a node counts for it.
 
     Attributes:
-        nets: The winnings of each member by name, in slot order. The ledger allows them.
+        names: The name of each member, by slot. A restored seat has one slot for each of its keys.
+        slot_nets: The winnings of each member, by slot. The ledger allows them.
         rolls: The rolls, which the ledger has checked.
         gives_win: False for a match that was not played to its end, or that is disputed.
         is_current: The node is at this table, and so knows more than the table's summary.
@@ -34,7 +38,8 @@ class CountedTable(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     ledger: AccountingChecker
-    nets: Mapping[str, int]
+    names: Sequence[str]
+    slot_nets: Sequence[int]
     rolls: Sequence[RollResult]
     time_ms: int
     has_ended: bool
@@ -44,16 +49,20 @@ class CountedTable(msgspec.Struct, frozen=True, kw_only=True):
     is_pending: bool
 
     @property
-    def names(self) -> list[str]:
-        """The name of each member, by slot."""
-        return list(self.nets)
+    def nets(self) -> dict[str, int]:
+        """The winnings of each person, by name."""
+        return {name: sum(self.slot_nets[n] for n in self.slots_of(name)) for name in self.names}
+
+    def slots_of(self, name: str) -> list[int]:
+        """Return the slots that a person has had, oldest first."""
+        return [slot for slot, each in enumerate(self.names) if each == name]
 
     @property
     def bettors(self) -> set[str]:
         """The members whose bets a roll has affected, or who have won or lost chips."""
-        names = self.names
+        names, nets = self.names, self.nets
         affected = {names[bet.player] for roll in self.rolls for bet in roll.bets}
-        return affected | {name for name in names if self.nets[name]}
+        return affected | {name for name in names if nets[name]}
 
 
 def expect(what: str, shown: object, right: object) -> None:
@@ -65,11 +74,28 @@ def expect(what: str, shown: object, right: object) -> None:
 def _under_row_names(table: CountedTable, shown: Standings) -> CountedTable:
     """Return `table` with each member under the name of their row, if that name is their own."""
     rows = {device: row.name for row in shown.players for device in row.devices}
-    nets = {}
-    for identity, (name, net) in zip(table.ledger.identities, table.nets.items(), strict=False):
+    names = []
+    for identity, name in zip(table.ledger.identities, table.names, strict=False):
         row = rows.get(identity.hex(), name)
-        nets[row if first_name(row) == person_of(name) else name] = net
-    return replace(table, nets=nets)
+        names.append(row if first_name(row) == person_of(name) else name)
+    return replace(table, names=names)
+
+
+def _with_device_rows(table: CountedTable, shown: Standings) -> CountedTable:
+    """Return `table` with the rows that `shown` gives to new keys of a taken name (PROTOCOL 16.3).
+
+    All keys of a restored seat share one row.
+    """
+    rows, names = {row.name for row in shown.players}, {}
+    for identity, name in zip(table.ledger.identities, table.names, strict=False):
+        if (row := f"{name} ({identity.hex()[:KEY_CHARS]})") in rows:
+            names[name] = row
+    return replace(table, names=[names.get(name, name) for name in table.names])
+
+
+def without_device(row: str) -> str:
+    """Return the name of a row without the key that marks a new device."""
+    return re.sub(rf" \([0-9a-f]{{{KEY_CHARS}}}\)$", "", row)
 
 
 class CountedGame:
@@ -78,15 +104,16 @@ class CountedGame:
     def __init__(self, tables: Sequence[CountedTable], shown: Standings) -> None:
         """Check that the node counts just one of the game's `tables`, since each has all of it."""
         expect("the number of a game's tables that count", len(tables), 1)
-        self.nicknames, table = tables[0].names, _under_row_names(tables[0], shown)
+        self.nicknames = tables[0].names
+        table = _with_device_rows(_under_row_names(tables[0], shown), shown)
         self.table, self.shown, self._nets = table, shown, Counter(table.nets)
         uneven = {name for name, net in table.nets.items() if net}
         # As far as the summary shows (PROTOCOL 16.2).
         self._bettors = table.bettors if table.has_ended and uneven else uneven
 
     def _contenders(self, bettors: Iterable[str]) -> dict[str, int]:
-        slot_of, is_removed = self.table.names.index, self.table.ledger.lifecycle.is_removed
-        return {name: self._nets[name] for name in sorted(bettors) if not is_removed(slot_of(name))}
+        slots_of, is_removed = self.table.slots_of, self.table.ledger.lifecycle.is_removed
+        return {n: self._nets[n] for n in sorted(bettors) if not is_removed(slots_of(n)[-1])}
 
     def check_standings(self) -> None:
         """Check who is listed, with which chips, and in which place."""
@@ -104,9 +131,10 @@ class CountedGame:
             name, net = row.name, self._nets[row.name]
             expect(f"the winnings of {name}", row.net, net)
             expect(f"the stack of {name}", row.stack, row.bought_in + net)
-            slot = table.names.index(name)
-            expect(f"the buy-ins of {name}", row.bought_in, table.ledger.bought_in[slot])
-            expect(f"the rebuys of {name}", row.rebuys, table.ledger.rebuys[slot])
+            ledger, slots = table.ledger, table.slots_of(name)
+            paid = sum(ledger.bought_in[n] - ledger.handed_over.get(n, 0) for n in slots)
+            expect(f"the buy-ins of {name}", row.bought_in, paid)
+            expect(f"the rebuys of {name}", row.rebuys, ledger.rebuys[slots[-1]])
         if not table.is_pending:
             expect("the chips on hold", shown.on_hold, 0)
         expect("the bank's winnings", shown.bank, -self._nets.total() - shown.on_hold)
@@ -211,6 +239,17 @@ def _check_names(names: Sequence[str], games: Sequence[CountedGame]) -> None:
             expect("the name", name, used[-1])
 
 
+def _check_devices(games: Sequence[CountedGame]) -> None:
+    """Check that a key has a row of its own only if another key has played under its name."""
+    keys: dict[str, set[bytes]] = {}
+    for table in (game.table for game in games):
+        for identity, row in zip(table.ledger.identities, table.names, strict=False):
+            keys.setdefault(without_device(row), set()).add(identity)
+    for row in (row for game in games for row in game.table.names):
+        if len(keys[without_device(row)]) == 1:
+            expect("the row of a person's only device", row, without_device(row))
+
+
 def check_group(shown: Standings, games: Sequence[CountedGame]) -> None:
     """Check a group's standings, given its games, whose own standings have been checked."""
     latest = max(games, key=lambda game: game.table.time_ms)
@@ -220,6 +259,7 @@ def check_group(shown: Standings, games: Sequence[CountedGame]) -> None:
     names = sorted({row.name for row in rows})
     expect("the group's players", sorted(row.name for row in shown.players), names)
     _check_names(names, games)
+    _check_devices(games)
     for total in shown.players:
         own = [row for row in rows if row.name == total.name]
         expect(f"the wins of {total.name}", total.wins, wins[total.name])

@@ -13,6 +13,7 @@ USUAL_BUTTONS: Mapping[str, str] = {
     "approve-computers": "Approve the computers at the table, so that the node takes bets again.",
     "allow-phones": "Start to serve phones.",
     "resume": "Return from Home to an unfinished game.",
+    "back-to-group": "Go to the group, by Home's large button or from a second lobby.",
     "sit": "Take a seat.",
     "bet": "Place a bet.",
     "take-down": "Take a bet down.",
@@ -28,6 +29,7 @@ USUAL_BUTTONS: Mapping[str, str] = {
     "offer": "Accept the offer to rejoin the others.",
     "join-branch": "Accept an offer that discards rolls. It also counts as `offer`.",
     "accept-result": "Accept an offer of a game that is over. It also counts as `offer`.",
+    "reconsider": "Bring a declined offer back.",
     "give-up-roll": "End a game without a winner, because a closed roll is held.",
     "confirm-result": "Let a peer's result count.",
 }
@@ -61,6 +63,9 @@ WHIMS: Mapping[str, str] = {
     "reject-result": "Keep a peer's result out of the standings.",
     "browse": "Open the players, a bet's odds, a roll's proof or the standings.",
     "rename": "Type a new name at Home, for the next table that the player opens or joins.",
+    "home": "Press Home on the results, and come back later.",
+    "quit-lobby": "Quit the app in a lobby, and start it again.",
+    "next-game": "Open the group's next game on Home, wherever the others are.",
 }
 """What people may also press although nothing calls for it."""
 

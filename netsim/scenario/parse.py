@@ -32,6 +32,7 @@ from netsim.scenario.schema import (
     SCRIPTED,
     TABLE_MAX,
     Accomplices,
+    AllQuit,
     BlackHole,
     Button,
     Cheat,
@@ -55,6 +56,7 @@ from netsim.scenario.schema import (
     HonestRestore,
     LatencySpike,
     LimitsSection,
+    LongSleep,
     LostComputer,
     NewMember,
     NodesSection,
@@ -276,7 +278,8 @@ def _validate_players(scenario: Scenario) -> Iterator[tuple[str, str]]:
             yield "$.workload.whims", f"{whim!r} is not one of {', '.join(WHIMS)}"
     if workload.whims and {*workload.buttons} != {*get_args(Button)}:
         yield "$.workload.whims", f"whims need the buttons {', '.join(get_args(Button))}"
-    loss = next((f.tag for f in scenario.fault if isinstance(f, LostComputer | Accomplices)), None)
+    kinds = LostComputer, Accomplices, LongSleep, AllQuit
+    loss = next((fault.tag for fault in scenario.fault if isinstance(fault, kinds)), None)
     if loss and not (scenario.table.unattended or {*workload.buttons} == {*get_args(Button)}):
         yield "$.workload", f"the fault {loss} needs the buttons {', '.join(get_args(Button))}"
     count = scenario.player_count
@@ -313,6 +316,7 @@ def _validate_drawn_size(scenario: Scenario) -> Iterator[tuple[str, str]]:
 
 _PARTY_FAULTS = (
     ClosedLid, LostComputer, PhoneFault, Distraction, GateCrasher, FaultyFounder, Accomplices,
+    LongSleep, AllQuit,
 )  # fmt: skip
 _TIER_FAULTS: Mapping[Tier, tuple[type[Fault], ...]] = {
     "node": (

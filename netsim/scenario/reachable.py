@@ -3,6 +3,20 @@
 from netsim.scenario import schema as s
 from netsim.scenario.buttons import USUAL_BUTTONS, counter_of
 
+_PARTY_COUNTERS: tuple[tuple[tuple[type[s.Fault], ...], str], ...] = (
+    ((s.ClosedLid,), "closed_lids"),
+    ((s.LongSleep,), "games_slept_through"),
+    ((s.LongSleep, s.AllQuit), "offers_checked distant_links_checked"),
+    ((s.PhoneReset,), "seats_restored seats_restored_with_bets"),
+    ((s.LostComputer,), "lost_computers"),
+    ((s.LostGuest,), "lost_guests"),
+    ((s.PhoneOffline,), "phone_outages"),
+    ((s.PhoneReload,), "phone_reloads"),
+    ((s.GateCrasher,), "gate_crashers"),
+    ((s.Accomplices,), "accomplices_seated bets_withheld"),
+)
+"""The counters that each kind of fault of the node tier's people can reach."""
+
 
 def reachable_counters(scenario: s.Scenario) -> set[str]:
     """Return the built-in counters whose events the scenario's tier and settings can cause.
@@ -51,14 +65,8 @@ def reachable_counters(scenario: s.Scenario) -> set[str]:
         (scenario.limits.small_buffers and not is_core, "prunings"),
         (workload.whims, " ".join(map(counter_of, (*USUAL_BUTTONS, *workload.whims)))),
         (scenario.liveness.podiums, "finales podiums"),
-        (has(s.ClosedLid), "closed_lids"),
-        (has(s.LostComputer), "lost_computers"),
-        (has(s.LostGuest), "lost_guests"),
         (has(s.LostGuest) and has_servers, "abandonments"),
-        (has(s.PhoneOffline), "phone_outages"),
-        (has(s.PhoneReload), "phone_reloads"),
-        (has(s.GateCrasher), "gate_crashers"),
-        (has(s.Accomplices), "accomplices_seated bets_withheld"),
+        *((has(*kinds), names) for kinds, names in _PARTY_COUNTERS),
         (has(s.Pause), "pauses"),
         (has(s.Partition), "partitions"),
         (has(s.Reset), "resets"),

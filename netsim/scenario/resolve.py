@@ -34,7 +34,7 @@ _SWARM_DRAW_ORDER: tuple[type[s.Fault], ...] = (
     s.Distance, s.HonestRestore, s.OmitFrames, s.DelayFrames, s.ReplayFrames, s.Lie, s.RefuseLinks,
     s.Meddle, s.Censor, s.FaultyForwarder, s.PhoneFlood, s.ClosedLid, s.PhoneOffline,
     s.PhoneReload, s.Distraction, s.GateCrasher, s.FaultyFounder, s.FormerHouse, s.LostComputer,
-    s.LostGuest, s.Accomplices,
+    s.LostGuest, s.Accomplices, s.LongSleep, s.AllQuit, s.PhoneReset,
 )  # fmt: skip
 """Order in which swarm testing draws, for each kind of fault, whether a seed omits it.
 
@@ -45,6 +45,9 @@ _SWARM_SEED_LABELS: Mapping[type[s.Fault], str] = {
     s.MisdirectedWrite: "Misdirected",
     s.VersionChange: "Version",
     s.Accomplices: "Accomplices",
+    s.LongSleep: "LongSleep",
+    s.AllQuit: "AllQuit",
+    s.PhoneReset: "PhoneReset",
 }
 """Seed labels of the fault kinds that have their own random generator in swarm testing.
 

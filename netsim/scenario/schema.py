@@ -511,6 +511,25 @@ class ClosedLid(NodeFault, tag="closed-lid", frozen=True):
     """
 
 
+class LongSleep(NodeFault, tag="long-sleep", frozen=True):
+    """A computer sleeps, as in `closed-lid`, through whole games. Healing waits until it wakes.
+
+    The duration is only a limit. The fault needs another computer that runs.
+
+    Attributes:
+        games: It wakes once the others have ended this many games.
+    """
+
+    games: Annotated[int, msgspec.Meta(ge=1, le=100)] = 2
+
+
+class AllQuit(NodeFault, tag="all-quit", frozen=True):
+    """Everybody quits the app. The player at `nodes` soon returns, and opens the next game.
+
+    The others start their apps when the fault ends.
+    """
+
+
 class LostComputer(NodeFault, tag="lost-computer", frozen=True):
     """A computer and its player leave without notice, and never come back.
 
@@ -566,6 +585,10 @@ class PhoneOffline(PhoneFault, tag="phone-offline", frozen=True):
 
 class PhoneReload(PhoneFault, tag="phone-reload", frozen=True):
     """A guest closes the page, and opens it again when the fault ends. The phone keeps its key."""
+
+
+class PhoneReset(PhoneFault, tag="phone-reset", frozen=True):
+    """As in `phone-reload`, but the phone loses its key. The guest asks for the same name."""
 
 
 class LostGuest(PhoneFault, tag="lost-guest", frozen=True):
@@ -909,7 +932,7 @@ AnyFault: TypeAlias = (
     | RelayDown | RelayDisconnect | FaultyLeader | FaultyForwarder | Distance | HonestRestore
     | OmitFrames | DelayFrames | ReplayFrames | Lie | RefuseLinks | Meddle | Censor | PhoneFlood
     | ClosedLid | PhoneOffline | PhoneReload | Distraction | GateCrasher | FaultyFounder
-    | FormerHouse | LostComputer | LostGuest | Accomplices
+    | FormerHouse | LostComputer | LostGuest | Accomplices | LongSleep | AllQuit | PhoneReset
 )  # fmt: skip
 
 
@@ -1234,7 +1257,7 @@ def as_servers(scenario: Scenario, count: int) -> Scenario:
     return with_table_size(msgspec.structs.replace(scenario, table=table, fault=faults), count)
 
 
-OWNER_FAULTS = (Distraction, Removal, FaultyFounder, Accomplices)
+OWNER_FAULTS = (Distraction, Removal, FaultyFounder, Accomplices, LongSleep, AllQuit, PhoneReset)
 """The faults that need a player at a computer."""
 NETWORK_FAULTS = (DegradedLinks, Partition, Clog, BlackHole, Reset, LatencySpike, Throttle)
 

@@ -101,8 +101,11 @@ class FaultLog:
 
         `callback` may run while a node is partway through its effects (writes and sends).
         """
-        number = self._events[fault.on] + fault.nth
-        self._waiting.setdefault((fault.on, number), []).append(callback)
+        self.wait_for_count(fault.on, fault.nth, callback)
+
+    def wait_for_count(self, name: str, count: int, callback: Callable[[], None]) -> None:
+        """Call `callback` when the event `name` has happened `count` more times."""
+        self._waiting.setdefault((name, self._events[name] + count), []).append(callback)
 
     def on_event(self, name: str, count: int = 1) -> None:
         """Record that the event `name` has happened `count` more times.

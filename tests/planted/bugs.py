@@ -88,6 +88,7 @@ from tests.planted import (  # noqa: F401  (they declare bugs)
     night_bugs,
     party_bugs,
     restart_bugs,
+    return_bugs,
     screen_bugs,
     server_bugs,
 )
@@ -812,6 +813,7 @@ _SCENARIO_TEXTS = {
     **decision_bugs.DECISION_SCENARIOS,
     **move_bugs.MOVE_SCENARIOS,
     **party_bugs.PARTY_SCENARIOS,
+    **return_bugs.RETURN_SCENARIOS,
     **approval_bugs.APPROVAL_SCENARIOS,
     night_bugs.RESULT: night_bugs.RESULT_SCENARIO,
     night_bugs.PLAY_AGAIN: night_bugs.PLAY_AGAIN_SCENARIO,

@@ -60,7 +60,7 @@ class PageChecker:
         expect_fields("the seat", view, {"me": me, "seq": seq})
         expect_fields("the table", view, truth.view)
         _check_motions(view, truth)
-        _check_players(state, truth)
+        _check_players(state, truth, is_owner=key == node_key)
         _check_notices(view, truth)
         expect("whether there is one operator", view["has_one_operator"], self._is_unattended)
         _check_service(state, truth)
@@ -132,11 +132,12 @@ class PageChecker:
             require(account["height"] >= proof["height"], "the account's proof of an earlier roll")
 
 
-def _check_players(state: Json, truth: Truth) -> None:
+def _check_players(state: Json, truth: Truth, *, is_owner: bool) -> None:
     view = state["view"]
     players = by_slot(view["players"])
     shared = truth.listed | {motion["removes"] for motion in view["motions"]}
-    claimed = (slot for request in view["join_requests"] for slot in request["replaces"])
+    requests = view["join_requests"] if is_owner else ()  # Only the owner is asked about the seat.
+    claimed = (slot for request in requests for slot in request["replaces"])
     own = {view["me"]}
     if truth.is_crowd or view["me"] not in shared:
         successors = (n for n, each in enumerate(truth.players) if view["me"] in each["replaces"])

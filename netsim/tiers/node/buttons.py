@@ -13,7 +13,7 @@ from msgspec.structs import replace
 from netsim.checkers.consent import Founding
 from netsim.checkers.decisions import Decision, Fact
 from netsim.scenario import schema as s
-from netsim.tiers.node.party import Press
+from netsim.tiers.node.party import Party, Press
 from node.app import requests as app
 from node.control import requests as control
 from node.control.api import Handled
@@ -49,6 +49,8 @@ LEAVE = Press("leave", "Leave", control.LeaveTable(), [Decision(Fact.PLAYING, ho
 LEAVE_LOBBY = Press("leave-lobby", "Leave the lobby", app.GoHome(), LEAVE.decides)
 CANCEL_NEXT_GAME = Press("cancel", "Cancel", control.NextGame("cancel"))
 QUIT = Press("quit", "Quit", app.Quit())
+RECONSIDER = Press("reconsider", "Reconsider", control.NextGame("reconsider"))
+HOME = Press("home", "Home", app.GoHome(), LEAVE.decides)
 ALLOW_PHONES = Press(
     "allow-phones",
     "Let phones join",
@@ -198,6 +200,7 @@ def accept(view: TableView, offer: OfferView) -> Press:
 def lobby_whims(lobby: LobbyState) -> Whims:
     """Yield the other buttons of a lobby."""
     yield RARELY, LEAVE_LOBBY
+    yield SOMETIMES, replace(QUIT, button="quit-lobby")
     if lobby.agreement.has_agreed:
         yield OFTEN, Press("cancel", "Cancel", control.CancelClick())
     if not lobby.is_host:
@@ -235,6 +238,8 @@ def prompt_whims(view: TableView, rng: random.Random) -> Whims:
         press = agree(view, game.waiting_for if game.has_agreed else (), rng)
         yield OFTEN, replace(press, button="hurry", variants=(press.button, *press.variants))
     yield from _phone_start_whims(game.phone_start)
+    if view.ended:
+        yield OFTEN, HOME
     if view.own.votes:
         yield from _request_whims(view.join_requests)
     if game.has_agreed:
@@ -243,7 +248,7 @@ def prompt_whims(view: TableView, rng: random.Random) -> Whims:
         yield OFTEN, Press("decline-offer", "Not now", control.NextGame("cancel"))
 
 
-def menu_whims(view: TableView, link: str, outcasts: Sequence[str], rng: random.Random) -> Whims:
+def menu_whims(view: TableView, link: str, party: Party, rng: random.Random) -> Whims:
     """Yield the buttons of the owner's sheets at a table. A party removes only one person."""
     ended_link = Decision(Fact.ENDED_LINK, secret_of(link))
     yield SOMETIMES, Press("reset-link", "Reset the link", control.ResetInvite(), [ended_link])
@@ -269,7 +274,8 @@ def menu_whims(view: TableView, link: str, outcasts: Sequence[str], rng: random.
     if not view.paused_by:
         yield SOMETIMES, operate("pause", named.PauseOperation())
     others = [each for each in view.players if each is not view.own and not each.removed]
-    if others and not outcasts:
+    others = [each for each in others if each.name not in party.reset_guests]  # It bars one key.
+    if others and not party.outcasts:
         yield SOMETIMES, remove(rng.choice(others), link)
 
 

@@ -62,6 +62,7 @@ class Computer:
         boots: How often the app has started.
         is_running: True from the start of the app until its crash.
         is_lost: True once it has left permanently.
+        is_wanted_off: True while its player quits the app whenever it runs, and leaves it off.
         crash_points: Called wherever a crash can interrupt the app between its writes.
     """
 
@@ -77,7 +78,7 @@ class Computer:
         self.founder: FounderAttack | None = None
         self.waits: list[Wait] = []
         self.boots = 0
-        self.is_running = self.is_lost = False
+        self.is_running = self.is_lost = self.is_wanted_off = False
         self.crash_points: list[Callable[[], None]] = []
         self._network = network
         self._app: App | None = None
@@ -136,7 +137,7 @@ class Computer:
         """Run `program` until cancelled, and start it again after each `crash` and `restart`.
 
         `play` runs beside the app, and shares its suspensions and crashes. If it returns, the app
-        ends in order and starts again.
+        ends in order, and starts again unless `is_wanted_off`.
 
         Raises:
             Exception: The node has a bug, or a table has failed.
@@ -153,6 +154,8 @@ class Computer:
                     self._app = app
                     await play()
                     self._app = None
+            if self.is_running and self.is_wanted_off:
+                self.is_running, self._power = False, trio.Event()
             if self.is_running:
                 continue
             self._network.kill(self.index)
@@ -173,7 +176,7 @@ class Computer:
             self._scope.cancel()
 
     def restart(self) -> None:
-        """Start the app again, if it has crashed and the computer is not lost."""
+        """Start the app again, if it is off and the computer is not lost."""
         self._power.set()
 
     def logging_to_file(self) -> AbstractContextManager[None]:

@@ -91,11 +91,11 @@ class DecisionWatch:
                 decisions.allow(Decision(Fact.APPROVED, name))
         if press.follows or press.button in {"resume", "cancel"}:  # It may have signed already.
             self._agreements.append(_NO_AGREEMENT)
-        if press.follows or press.button in {"resume", "new-table"}:
+        if press.follows or press.opens_lobby or press.button == "resume":
             decisions.allow(Decision(Fact.PLAYING))
         lets_phones_start = any(each.fact is Fact.IS_TABLE for each in press.decides)
         may_start = press.founds is not None or lets_phones_start
-        if press.button in {"new-table", "leave-lobby"} or may_start:
+        if press.opens_lobby or press.button == "leave-lobby" or may_start:
             decisions.record(Decision(Fact.HOSTING, holds=None))
         if press.counts:
             self._accepted_games.add(self._party.tables.by_chain[bytes.fromhex(press.counts)].game)
@@ -185,6 +185,7 @@ class DecisionWatch:
             self._see_new_table(table)
         if decisions.holds(Fact.DELETED, view.chain):  # An invite has led back to that table.
             decisions.record(Decision(Fact.DELETED, view.chain, holds=False))
+        decisions.allow(Decision(Fact.REJECTED, view.chain, holds=False))  # The player is there.
         self._see_phone_start(view.next_game.phone_start)
         is_serving = view.own.name in dict(view.guest_servers)
         if self._lasts("serving", holds=is_serving):
@@ -234,8 +235,10 @@ class DecisionWatch:
         if (feed := self._computer.feed) is None or (group := feed.node.group) is None:
             return
         listed = {person_of(entry.name) for entry in group.roster.entries}
+        # The approval of a phone ends with its key.
+        skipped = {self._computer.name, *self._party.outcasts, *self._party.reset_guests}
         for name in self.decisions.subjects(Fact.APPROVED):
-            if person_of(name) not in {self._computer.name, *self._party.outcasts}:
+            if person_of(name) not in skipped:
                 self.decisions.check(Fact.APPROVED, name, shown=person_of(name) in listed)
 
     def _see_new_table(self, table: ObservedTable) -> None:
@@ -266,7 +269,9 @@ class DecisionWatch:
             if decisions.holds(Fact.REMOVED, name):
                 decisions.fail(f"asks whether to admit {name}, who is removed")
             # What another validator has proposed may have another stack.
-            if request.approved or request.approvals or person_of(name) in party.outcasts:
+            if request.approved or request.approvals:
+                continue
+            if person_of(name) in {*party.outcasts, *party.reset_guests}:
                 continue
             if decisions.holds(Fact.APPROVED, name):
                 decisions.fail(f"asks again whether to admit {name}")

@@ -11,7 +11,7 @@ from netsim.model.virtual_sockets import HOST
 from netsim.tiers.node.party import Party
 from node.group import peers
 from node.group.driver import Driver
-from node.group.next_table.effects import Effect, LogTransition
+from node.group.next_table.effects import Effect, LogTransition, ReportEndlessStep
 from node.group.next_table.states import Moved
 from node.group.presence import Presence, parse_presence, presence_frame
 from node.replica.genesis import Descriptor, chain_id_of
@@ -52,6 +52,10 @@ class GroupMessages:
             match effect:
                 case LogTransition(new=Moved(table)) if driver.situation.facts.is_at_table:
                     self._check_move(self._tables.hosts.numbers[driver.group.identity], table)
+                case ReportEndlessStep():  # A node only logs it.
+                    raise AssertionError(f"the next table does not settle: {effect}")
+                case _:
+                    pass
             perform(driver, effect)
 
         def supply(exchange: ResultExchange, peer: bytes) -> list[Result]:

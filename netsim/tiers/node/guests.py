@@ -78,7 +78,8 @@ class PhoneGuest:
         self.phone: Phone | None = None
         self.refused_at: ObservedTable | None = None
         self._party, self._keys, self._behavior = party, keys, behavior
-        self._screen = PhoneScreen(party.tables, host, party.computers)
+        self._screen = PhoneScreen(party, host)
+        self._is_restoring = False
         self._is_open, self._page = Watched(True), trio.CancelScope()
         self._playing = trio.CancelScope()
 
@@ -223,6 +224,14 @@ class PhoneGuest:
         self._is_open.set(False)
         self._page.cancel()
 
+    def lose_key(self) -> None:
+        """Give the closed page a new key, as if the browser's data had been cleared."""
+        party, self._keys = self._party, Keys(self._behavior.rng.randbytes(32))
+        self.identity, self._is_restoring = self._keys.identity.public_key, True
+        party.tables.hosts.numbers[self.identity] = self.host
+        party.reset_guests.add(self.name)
+        self._screen = PhoneScreen(party, self.host)
+
     def open_page(self) -> None:
         """Open the page again, unless the guest has left permanently."""
         self._is_open.set(not self.is_lost)
@@ -296,7 +305,14 @@ class PhoneGuest:
 
     def _check_state(self) -> None:
         assert self.phone is not None, "only a phone reports states"
+        if self._page.cancel_called:  # It may have had another key.
+            return
         self._screen.check(self.phone)
+        view, count = self.phone.state["view"], self._party.tables.trace.count
+        if self._is_restoring and view["me"] >= 0:
+            own, self._is_restoring = view["players"][view["me"]], False
+            count("seats_restored", bool(own["replaces"]))
+            count("seats_restored_with_bets", bool(own["replaces"] and own["bets"]))
 
     def _check_dropped(self, phone: Phone, error: MovedError) -> None:
         if error.is_dropped and phone.document:

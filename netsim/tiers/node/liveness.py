@@ -12,7 +12,7 @@ from consensus.crypto.signing import key_id
 from netsim.checkers.consent import person_of
 from netsim.checkers.invariants import InvariantViolationError, quorum_of
 from netsim.checkers.liveness import have_converged
-from netsim.checkers.standings import CountedGame, check_group, expect
+from netsim.checkers.standings import CountedGame, check_group, expect, without_device
 from netsim.model.host import WALL_MS_START
 from netsim.model.lan import VirtualLan
 from netsim.tiers.node.guests import PhoneGuest
@@ -85,6 +85,8 @@ class Recovery:
         scenario, podiums = self._scenario, sum(table.has_podium for table in self._tables)
         if self._players and podiums < scenario.liveness.podiums:
             return f"L {podiums} of {scenario.liveness.podiums} matches were played to their end"
+        for index in self._party.awaited:
+            return f"L node {index} has not been offered its group's lobby or table"
         for computer in (player.computer for player in self._players):
             if (runtime := computer.runtime) is None:
                 return f"L node {computer.index} is at no table"
@@ -367,8 +369,9 @@ def shared_totals(report: StandingsReport) -> object:
     history = report.history
     wins, nets = Counter[str](), Counter[str]()
     for row in history.players:  # A node may lack the game without a roll that has a newer name.
-        wins[person_of(row.name)] += row.wins
-        nets[person_of(row.name)] += row.net
+        person = person_of(without_device(row.name))  # Not all may have recognized a new device.
+        wins[person] += row.wins
+        nets[person] += row.net
     counted = (result for result in report.results if result.state not in UNCOUNTED)
     if any(result.no_winner == "disputed" for result in counted):
         return wins

@@ -12,12 +12,15 @@ import trio
 from netsim.checkers.consent import Founding
 from netsim.checkers.decisions import Decision
 from netsim.model.distributions import US_PER_S
+from netsim.model.lan import VirtualLan
 from netsim.model.process import true_time
 from netsim.scenario import schema as s
 from netsim.scenario.buttons import counter_of
 from netsim.tiers.node.balancer import Balancer, OutsideBrowser
 from netsim.tiers.node.browser import Browser
 from netsim.tiers.node.computer import Computer
+from netsim.tiers.node.links import WorkingLinks
+from netsim.tiers.node.places import Place, find_places
 from netsim.tiers.node.tables import ObservedTable, ObservedTables
 from node.control.api import Handled
 from node.game import operations as game
@@ -63,6 +66,11 @@ class Press(msgspec.Struct, frozen=True):
     discards: bool = False
     counts: str = ""
 
+    @property
+    def opens_lobby(self) -> bool:
+        """True for New table, and for a group's Next game."""
+        return "new-table" in {self.button, *self.variants}
+
 
 @dataclass(slots=True, kw_only=True)
 class Party:
@@ -70,6 +78,8 @@ class Party:
 
     Attributes:
         cuts: Returns the pairs of hosts between which the network is cut now.
+        lan: The local network.
+        wires: The working links between the computers.
         balancer: The load balancer, if the computers are unattended servers.
         public_link: The address and the secret in such servers' link, once one has printed it.
         cluster_invite: The invite that the host of their cluster has printed first, or "".
@@ -83,12 +93,17 @@ class Party:
         outcasts: The nicknames of all who have ever been unwelcome.
         cheaters: For the name of each computer that a cheater has brought, his own node.
         decider: The node whose player has made the latest lasting decision.
+        next_hosts: The nodes whose players want to leave their game, and open the group's next.
+        awaited: The nodes that have yet to be offered their group's lobby or table, after healing.
+        reset_guests: The nicknames of the guests whose phones have lost a key.
     """
 
     scenario: s.Scenario
     tables: ObservedTables
     computers: Sequence[Computer]
     cuts: Callable[[], Sequence[tuple[int, int]]]
+    lan: VirtualLan
+    wires: WorkingLinks
     balancer: Balancer | None = None
     public_link: Watched[tuple[str, str] | None] = field(default_factory=lambda: Watched(None))
     cluster_invite: Watched[str] = field(default_factory=lambda: Watched(""))
@@ -102,12 +117,20 @@ class Party:
     outcasts: list[str] = field(default_factory=list)
     cheaters: dict[str, int] = field(default_factory=dict)
     decider: int | None = None
+    next_hosts: set[int] = field(default_factory=set)
+    awaited: list[int] = field(default_factory=list)
+    reset_guests: set[str] = field(default_factory=set)
     _breaks: dict[int, float] = field(default_factory=dict)
 
     @property
     def whims(self) -> Sequence[str]:
         """The buttons that people may now press for no reason."""
         return () if self.is_healed else self.scenario.workload.whims
+
+    @property
+    def has_owners(self) -> bool:
+        """True if somebody looks at the screen of each computer."""
+        return self.scenario.uses_screens and not self.scenario.table.unattended
 
     @property
     def expected_computers(self) -> list[Computer]:
@@ -118,6 +141,26 @@ class Party:
         """Return True for a lost computer, a lost guest, or a guest whose friend is lost."""
         computer_of = (*range(len(self.computers)), *self.scenario.table.guests)
         return host in self.lost_guests or self.computers[computer_of[host]].is_lost
+
+    def places(self) -> list[Place]:
+        """Return the lobbies and tables at which the groups are now."""
+        return find_places(self.tables, self.computers)
+
+    def belongs_at(self, computer: Computer, place: Place) -> bool:
+        """Return True if a member of the group of `place` needs no link to get there.
+
+        The member has shared a table with a computer there, and has a link or a LAN in common.
+        """
+        own, tables = computer.index, self.tables
+        if computer.name in self.outcasts or tables.hosts.decisions[own].group != place.group:
+            return False
+        played = (each for each in tables if each.group == place.group and own in each.visitors)
+        company = {host for table in played for host in table.visitors}
+        return any(
+            self.lan.is_shared_by(own, each.index) or self.wires.connects(own, each.index)
+            for each in place.contacts
+            if each.index in company and each.name not in self.outcasts
+        )
 
     def new_browser(self, host: int, code: str) -> Browser:
         """Return a browser for the phone `host`, which has a link with the secret `code`."""

@@ -5,17 +5,18 @@ Their bets come from a `Behavior`, which reads the replica of the node that they
 
 import itertools
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import AbstractAsyncContextManager, suppress
 
 import trio
+from msgspec.structs import replace
 
 from netsim.checkers.consent import Founding, person_of
 from netsim.checkers.decisions import Decision, Fact
 from netsim.checkers.nicknames import next_name
 from netsim.cluster.players import Behavior, PacedPlayer
 from netsim.model.distributions import US_PER_S
-from netsim.tiers.node import buttons
+from netsim.tiers.node import buttons, home
 from netsim.tiers.node.computer import App, Computer, running_app
 from netsim.tiers.node.decided import SETTLE_SECONDS, DecisionWatch
 from netsim.tiers.node.party import PATIENCE_SECONDS, Party, Press
@@ -44,6 +45,8 @@ WARY_SECONDS = 20
 """How often, and for how long on average, a player holds out against a cheater's computer."""
 RENAMES = 1 / 3
 """How often a player who looks at Home types a new name, if that whim is allowed."""
+STAY_HOME_PROBABILITY = 1 / 2
+"""The probability that a player who has pressed Home on the results stays there until healing."""
 PACED_ACTIONS = 2
 """Actions of each player per roll if the workload sets `roll_every`, besides the roll itself."""
 
@@ -66,7 +69,7 @@ class Player:
         self._consents = party.tables.hosts.consents[computer.index]
         self._watch = DecisionWatch(party, computer)
         self._waiting: tuple[object, float] = None, 0.0  # For what, and since when.
-        self._has_left = self._has_declined_offer = False
+        self._has_left = False
         self._wary_until: dict[str, float] = {}  # By the name of a cheater's computer.
 
     async def set_up(self) -> None:
@@ -99,8 +102,18 @@ class Player:
                 if self._screen.has_quit:
                     return
                 press = await self._choose()
-                if press is not None and not self._party.is_distracted(self.computer.index):
+                if press is not None and not self._holds_back(press):
                     await self._press(press)
+
+    def _holds_back(self, press: Press) -> bool:
+        """Return True if the player is distracted, or the group waits for somebody to come back."""
+        party, index, runtime = self._party, self.computer.index, self.computer.runtime
+        moves_on = press.founds is not None or press.opens_lobby
+        # A stalled table can admit nobody, so its players do not wait.
+        members = runtime and runtime.replica.final.membership
+        is_stalled = members and (members.lacks_validators or not members.has_ended)
+        must_wait = index in party.awaited or (bool(party.awaited) and not is_stalled)
+        return party.is_distracted(index) or (moves_on and must_wait)
 
     @property
     def _screen(self) -> AppState:
@@ -223,15 +236,20 @@ class Player:
                 if self._screen.stage != "home":
                     self._watch.decisions.fail("is still at a table after the click on Leave")
                 self._watch.see_app(self._screen)
-                self._has_left = True
-                party.take_break(index, self._rng)
+                if index not in party.next_hosts:
+                    self._has_left = True
+                    party.take_break(index, self._rng)
             case _:
                 pass
-        if press.button == "sit-out":
+        if press.button in {"sit-out", "home"}:
             party.take_break(index, self._rng)
+        if press.button == "home" and self._rng.random() < STAY_HOME_PROBABILITY:
+            party.distract(index, math.inf)
+        if press.opens_lobby:
+            party.next_hosts.discard(index)
         if self.computer.runtime is not None:
             self._watch.see_outcome(press, reply, await self.computer.call(control.GetView()))
-        if press.decides and press.button not in {"new-table", "allow-phones"}:
+        if press.decides and not (press.opens_lobby or press.button == "allow-phones"):
             party.decider = index
             party.tables.log.count("decisions")
 
@@ -268,14 +286,18 @@ class Player:
     async def _choose(self) -> Press | None:
         """Look at the screen, and return the button to press, if any."""
         self._watch.see_app(screen := self._screen)
+        if self.computer.is_wanted_off:
+            return buttons.QUIT
         if screen.stage == "table":
             return await self._choose_at_table()
         self._party.links[self.computer.index] = screen.lobby.link if screen.lobby else ""
-        if screen.lobby is not None:
-            return self._choose_in_lobby(screen.lobby)
         if screen.stage == "home":
             self._draw_name()
             return self._draw_whim(self._home_whims(screen)) or self._choose_at_home(screen)
+        if press := self._way_back(screen):
+            return press
+        if screen.lobby is not None:
+            return self._choose_in_lobby(screen.lobby)
         gives_up = self._has_waited_too_long("joining", screen.progress)
         return buttons.LEAVE_LOBBY if gives_up else None
 
@@ -286,15 +308,22 @@ class Player:
             self._nickname = next_name(self._nickname)
             party.note_press(computer.index, f"Change the name to {self._nickname}", "rename")
 
-    def _join(self, button: str, friend: str, request: app.JoinTable) -> Press:
+    def _join(self, button: str, friend: str, request: app.JoinTable | control.JoinGroup) -> Press:
         names = [computer.name for computer in self._party.computers]
         return Press(button, f"Join {friend}", request, follows=names)  # It leads to any of them.
 
-    def _home_whims(self, screen: AppState) -> buttons.Whims:
+    def _nearby_friends(self, screen: AppState) -> Iterator[Press]:
+        """Yield the Join of each friend's entry under Found nearby."""
         friends = [friend.name for friend in self._friends("table", "lobby")]
         for table in (table for table in screen.nearby if person_of(table.host) in friends):
             request = app.JoinTable(self._nickname, nearby=table.id)
-            yield 1 / 2, self._join("join-nearby", f"{table.host} nearby", request)
+            yield self._join("join-nearby", f"{table.host} nearby", request)
+
+    def _home_whims(self, screen: AppState) -> buttons.Whims:
+        yield from ((1 / 2, press) for press in self._nearby_friends(screen))
+        for group in screen.groups[:1]:
+            press = buttons.new_table(self._scenario, self._nickname, group.id)
+            yield buttons.OFTEN, replace(press, button="next-game", variants=[press.button])
         for game in (game for group in screen.groups for game in group.games):
             if self._party.tables.is_left_for_good(bytes.fromhex(game.id), self.computer.index):
                 deletion, decides = app.DeleteGame(game.id), [Decision(Fact.DELETED, game.id)]
@@ -304,6 +333,11 @@ class Player:
         party, name, group = self._party, self.computer.name, next(iter(screen.groups), None)
         if name in party.outcasts and not party.has_whim("remove", buttons.OFTEN, self._rng):
             return None
+        if group and self.computer.index in party.next_hosts:
+            return buttons.new_table(self._scenario, self._nickname, group.id)
+        is_member = any(party.belongs_at(self.computer, place) for place in party.places())
+        if is_member and not (self._has_left and self._friends("table")):
+            return self._come_back(screen)
         games = group.games[:1] if group else ()
         if not (self._has_left and self._friends("table")):
             for game in (game for game in games if game.can_resume):
@@ -322,6 +356,22 @@ class Player:
             )
         return None
 
+    def _way_back(self, screen: AppState) -> Press | None:
+        """Return the button that leads to the group's lobby or table, if the screen has it."""
+        if (request := home.way_back(screen, self._nickname)) is None:
+            return None
+        shown = screen.group_places[0]
+        press = self._join("back-to-group", f"the {shown.kind} of {shown.host}", request)
+        return replace(press, decides=[Decision(Fact.HOSTING, holds=None)])
+
+    def _come_back(self, screen: AppState) -> Press | None:
+        """Return to the group without a link. If it is split, the player may have to choose."""
+        press = self._way_back(screen)
+        if press or self.computer.index in self._party.awaited:
+            return press
+        has_waited = self._has_waited_too_long("the large button")
+        return next(self._nearby_friends(screen), None) if has_waited else None
+
     def _choose_in_lobby(self, lobby: LobbyState) -> Press | None:
         party, agreement = self._party, lobby.agreement
         if lobby.address:
@@ -332,14 +382,15 @@ class Player:
             latecomers=buttons.latecomers_in(agreement.notes),
         )  # fmt: skip
         must_agree = not agreement.has_agreed or agreement.must_confirm
-        if self._friends("table") and self._has_waited_too_long("lobby"):  # They play elsewhere.
+        play_elsewhere = any(place.table for place in party.places()) and self._friends("table")
+        if play_elsewhere and self._has_waited_too_long("lobby"):
             return buttons.LEAVE_LOBBY
         if press := self._draw_whim(buttons.lobby_whims(lobby)) or self._approve(lobby.requests):
             return press
         if not lobby.is_host:
             ready = Press("ready", "Ready", control.AgreeToLobby(agreement.shown), founds=click)
             return ready if must_agree else None
-        if self._friends("table") or not must_agree:
+        if play_elsewhere or not must_agree or any(each.is_wanted_off for each in party.computers):
             return None
         has_starter = lobby.phone_start and lobby.phone_start.starter
         if has_starter and not self._has_waited_too_long("arrivals"):
@@ -380,6 +431,8 @@ class Player:
         view = await call(control.GetView())
         self._watch.see_table(view, link)
         self.has_looked, self.is_asked, self._has_left = True, bool(view.unapproved), False
+        if self.computer.index in party.next_hosts:
+            return buttons.HOME if view.ended else buttons.LEAVE
         if view.me < 0:
             return self._choose_next_game(view) if view.offer else None
         if view.own.removed:
@@ -406,7 +459,7 @@ class Player:
     def _choose_whim(self, view: TableView, link: str) -> Press | None:
         """Draw a whim, and tell the others if it needs their votes."""
         party = self._party
-        menu = buttons.menu_whims(view, link, party.outcasts, self._rng)
+        menu = buttons.menu_whims(view, link, party, self._rng)
         press = (
             self._draw_whim(buttons.prompt_whims(view, self._rng))
             or self._draw_whim(menu, among=self._scenario.table_size)
@@ -419,8 +472,6 @@ class Player:
                 party.unwelcome.clear()
             case Press(button="end-game"):
                 party.ending.append(party.tables.by_chain[bytes.fromhex(view.chain)])
-            case Press(button="decline-offer"):
-                self._has_declined_offer = True
             case _:
                 pass
         return press
@@ -484,9 +535,8 @@ class Player:
     def _choose_next_game(self, view: TableView) -> Press | None:
         """Return a button of the page's `next_game.js`: an offer, Play again or Continue."""
         game, allowed = view.next_game, self._scenario.workload.buttons
-        if self._has_declined_offer and self._party.is_healed:  # The offer stays away for minutes.
-            self._has_declined_offer = False
-            return buttons.LEAVE
+        if game.declined and self._party.is_healed:
+            return buttons.RECONSIDER
         rejoin = None
         if view.offer is not None and not view.offer.is_asking and "offer" in allowed:
             rejoin = buttons.accept(view, view.offer)

@@ -56,12 +56,15 @@ from netsim.tiers.faults import (
     node_of,
 )
 from netsim.tiers.network_faults import NetworkFaults, build_network_model
+from netsim.tiers.node.absences import Absences
 from netsim.tiers.node.accomplices import Accomplice, draw_plans, modified_programs
 from netsim.tiers.node.balancer import Balancer
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.group_messages import GroupMessages
 from netsim.tiers.node.guests import PhoneGuest, crash_gate
+from netsim.tiers.node.links import WorkingLinks
 from netsim.tiers.node.liveness import Recovery, ServerRecovery, keeps_out
+from netsim.tiers.node.offered import OfferWatch
 from netsim.tiers.node.pace import check_pace
 from netsim.tiers.node.party import Party
 from netsim.tiers.node.players import Player
@@ -137,8 +140,12 @@ class NodeTierRun(TableRun):
         self.tables = ObservedTables(self, self._describe_hosts(names), self._fail)
         party = self.party = Party(
             scenario=scenario, tables=self.tables, computers=self.computers, cuts=self._model.cuts,
+            lan=self._lan, wires=WorkingLinks(self.tables.hosts.numbers, self.now_ms),
             balancer=Balancer(len(names), n) if scenario.table.unattended else None,
         )  # fmt: skip
+        self._screens = [OwnerScreen(party, node) for node in self.computers]
+        self._offers = OfferWatch(party, self._screens)
+        self._absences = Absences(party, self.network)
         owner, guest = (Operator, Visitor) if scenario.table.unattended else (Player, PhoneGuest)
         self._accomplices = [
             Accomplice(party, self.computers[i], self._make_behavior(i), plan)
@@ -274,6 +281,7 @@ class NodeTierRun(TableRun):
             self.network.patch_udp(),
             simulated_syncs(),
             self._lan.installed(),
+            self.party.wires.installed(),
             GroupMessages(self.party).installed(),
             cheating_founders(lambda key: self.computers[self.tables.hosts.numbers[key]].founder),
             modified_programs(self.party, self._accomplices),
@@ -336,18 +344,18 @@ class NodeTierRun(TableRun):
                 table.monitor.tick()
             for node in self.computers:
                 node.check_synced()
+            self._offers.look()
             progress(self.now_ms())
 
     async def _run_computer(self, player: Player) -> None:
-        node, screen = player.computer, OwnerScreen(self.tables, player.computer)
-        is_watched = self.scenario.uses_screens and not self.scenario.table.unattended
+        node, screen = player.computer, self._screens[player.computer.index]
         await player.set_up()
         await node.run(
             partial(
                 player.program, self.relays.options, partial(SimulatedRuntime, node, self.tables)
             ),
             lambda: self.trace.note(self.now_ms(), node.index, "boot"),
-            partial(screen.run_beside, player.run) if is_watched else player.run,
+            partial(screen.run_beside, player.run) if self.party.has_owners else player.run,
         )
 
     # Faults.
@@ -385,6 +393,10 @@ class NodeTierRun(TableRun):
             case s.PhoneFault(guests=tuple(guests)):
                 for guest in (self._guests[index] for index in guests):
                     self._disturb_phone(guest, injection)
+            case s.LongSleep():
+                await self._absences.sleep(injection, fault)
+            case s.AllQuit():
+                await self._absences.quit_all(injection)
             case s.LostComputer():
                 await self._lose_computers(injection)
             case s.Distraction():
@@ -478,7 +490,8 @@ class NodeTierRun(TableRun):
         self.network.at(until_us, partial(self.network.heal_links, links))
 
     def _disturb_phone(self, guest: PhoneGuest, injection: Injection) -> None:
-        if guest.is_lost:
+        is_reset = isinstance(injection.fault, s.PhoneReset)
+        if guest.is_lost or (is_reset and guest.name in self.party.outcasts):
             return
         if isinstance(injection.fault, s.LostGuest):
             self.party.lost_guests.add(guest.host)
@@ -494,6 +507,8 @@ class NodeTierRun(TableRun):
             self.trace.count("phone_outages")
         else:
             guest.close_page()
+            if is_reset:
+                guest.lose_key()
             self.network.at(min(until_us, self.scenario.heals_at.us), guest.open_page)
             self.trace.count("phone_reloads")
 
@@ -674,10 +689,12 @@ class NodeTierRun(TableRun):
         self._model.heal()
         self.relays.heal()
         self.party.is_healed = True
+        self.party.next_hosts.clear()
         self.trace.note(self.now_ms(), -1, "heal")
         for node in (each.computer for each in self._accomplices if not each.stays):
             self._lose(node)
         for node in self.computers:
+            node.is_wanted_off = False
             node.restart()
             node.process.resume()
             self._restore_speed(node)
@@ -685,10 +702,12 @@ class NodeTierRun(TableRun):
 
     async def _heal_and_check_liveness(self) -> None:
         await trio.sleep(self.scenario.heals_at.us / 1_000_000)
+        await self._absences.wait_until_awake()
         check_pace(self.scenario, [wait for node in self.computers for wait in node.waits])
         active_faults = self._model.describe_faults(self.network.now_us)
         faults_at_heal = f"; healed at {self.now_ms()} ms: {active_faults}" if active_faults else ""
         self._heal()
+        self._offers.look()
         kind = ServerRecovery if self.scenario.table.unattended else Recovery
         recovery = kind(self.party, self._players, self._guests, self._lan)
         problem, since = await self._recover(recovery), "healing"

@@ -1,6 +1,7 @@
 """The screens of a node-tier run. Each of their states goes to `netsim.checkers.screens`."""
 
-from collections.abc import Awaitable, Callable, Iterator, Sequence
+from collections import Counter
+from collections.abc import Awaitable, Callable, Iterator
 from contextlib import contextmanager, suppress
 from functools import partial
 from operator import ne
@@ -19,8 +20,9 @@ from netsim.checkers.standings import CountedGame
 from netsim.model.virtual_sockets import host_at
 from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.live_protocol import RefusedError, next_document
+from netsim.tiers.node.party import Party
 from netsim.tiers.node.phone import Phone
-from netsim.tiers.node.tables import ObservedTable, ObservedTables
+from netsim.tiers.node.tables import ObservedTable
 from node.control.requests import GetStandings
 from node.errors import OperatorError
 from node.results.game_report import GameReport
@@ -37,13 +39,21 @@ OWNER_STALE_SECONDS = 1
 """How long an owner's page may stay behind its node: five batches, and less than a heartbeat."""
 PHONE_STALE_SECONDS = 10
 """The same for a phone. It is twice the silence after which a phone gives up its socket."""
+LINK_NOTICE_SECONDS = 4
+"""How long a node may take to count a working link, before its page has to follow."""
 
 
 class _Screen:
-    """One person's screen. Its methods raise `InvariantViolationError`."""
+    """One person's screen. Its methods raise `InvariantViolationError`.
 
-    def __init__(self, tables: ObservedTables, host: int) -> None:
-        self._tables, self._host = tables, host
+    Attributes:
+        view: The view of the table that the page has last received, or {}.
+    """
+
+    def __init__(self, party: Party, host: int) -> None:
+        self.view: Json = {}
+        tables = party.tables
+        self._party, self._tables, self._host = party, tables, host
         self._keys = {number: key.hex() for key, number in tables.hosts.numbers.items()}
         self._heights: dict[tuple[int, ObservedTable], int] = {}  # By the node that sent them.
         self._shown: tuple[ObservedTable, int] | None = None
@@ -68,7 +78,7 @@ class _Screen:
             truth = table.pages.check(state, self._keys[self._host], node, self._keys[node])
             if table.visitors[node]:  # Otherwise `consent` fails, which names the cause.
                 self._tables.hosts.approvals[node].check_question(state, truth.agreed.membership)
-        self._heights[node, table] = height
+        self._heights[node, table], self.view = height, view
         self._shown = None if state.get("node_error") else (table, height)
         if state["finale"] or view["ended"]:
             self._climax.set((table, view["ended"]))
@@ -99,6 +109,40 @@ class _Screen:
                 with self._showing(f"table {table.number}, from node {computer.index}"):
                     require(lags.count(lags[-1]) <= seconds, f"no new block for {seconds} s")
 
+    async def _watch_links(self, source: Callable[[], Computer | None], seconds: int) -> None:
+        """Fail if the page calls a computer not connected although its node's link to it works.
+
+        The page may lag behind its node for `seconds`.
+        """
+        looks = Counter[str]()
+        while True:
+            await trio.sleep(1)
+            linked = self._linked_validators(source())
+            self._tables.trace.count("distant_links_checked", any(linked.values()))
+            denied = (name for name in linked if name in self.view["offline"])
+            looks = Counter({name: looks[name] + 1 for name in denied})
+            for name in (name for name in looks if looks[name] > LINK_NOTICE_SECONDS + seconds):
+                raise InvariantViolationError(
+                    f"connected: {self._tables.hosts.names[self._host]} is told that {name} is not "
+                    f"connected, although the link has worked for {looks[name] - 1} s"
+                )
+
+    def _linked_validators(self, node: Computer | None) -> dict[str, bool]:
+        """Return the shown validators to which `node` is linked, and whether each is elsewhere."""
+        if node is None or node.runtime is None or not self.view or self.view["ended"]:
+            return {}
+        table, party = self._tables.of(node.runtime), self._party
+        if self.view["chain"] != table.table.chain_id.hex() or node.process.blocked_until_us:
+            return {}
+        others = {
+            table.names[n]: party.computers[table.hosts[n]] for n in self.view["validator_slots"]
+        }
+        return {
+            name: not (other.runtime and self._tables.of(other.runtime) is table)
+            for name, other in others.items()
+            if party.wires.connects(node.index, other.index)
+        }
+
     async def _read_reports(
         self, source: Callable[[], Computer | None], fetch: Callable[[], Awaitable[GameReport]]
     ) -> None:
@@ -127,8 +171,8 @@ class _Screen:
             standings.result.state == "confirmed" and table.table.chain_id.hex() not in heights
         )
         require(is_current or is_replaced, f"a result without block {height}")
-        if [part.result for part in standings.tables] != [p.result for p in whole.standings.tables]:
-            return  # The table has moved on between an excerpt and the whole report.
+        if _progress_of(report) != _progress_of(whole):
+            return  # The node has moved on between an excerpt and the whole report.
         parts = [self._tables.count(part, table, height) for part in whole.standings.tables]
         game = CountedGame(parts, whole.standings.game)
         game.check_standings()
@@ -139,19 +183,25 @@ class _Screen:
         self._tables.trace.count("reports_checked")
 
 
+def _progress_of(report: GameReport) -> object:
+    """Return how far a report goes. The charts of a node that catches up grow by themselves."""
+    return [part.result for part in report.standings.tables], report.charts and report.charts.rolls
+
+
 class OwnerScreen(_Screen):
     """The page on a computer, which is also the big screen. It reads the feed without a socket."""
 
-    def __init__(self, tables: ObservedTables, computer: Computer) -> None:
+    def __init__(self, party: Party, computer: Computer) -> None:
         """Create the screen of `computer`."""
-        super().__init__(tables, computer.index)
+        super().__init__(party, computer.index)
         self._computer = computer
 
     async def run_beside(self, play: Callable[[], Awaitable[None]]) -> None:
         """Check the page of the running app for as long as `play` runs."""
-        computer, self._shown = self._computer, None
+        computer, self._shown, self.view = self._computer, None, {}
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_age, lambda: computer, OWNER_STALE_SECONDS)
+            nursery.start_soon(self._watch_links, lambda: computer, OWNER_STALE_SECONDS)
             nursery.start_soon(self._watch_home)
             fetch = partial(computer.call, GetReport())
             nursery.start_soon(self._read_reports, lambda: computer, fetch)
@@ -204,10 +254,10 @@ class OwnerScreen(_Screen):
 class PhoneScreen(_Screen):
     """The page on a guest's phone."""
 
-    def __init__(self, tables: ObservedTables, host: int, computers: Sequence[Computer]) -> None:
-        """Create the screen of the phone `host`, which may use any of `computers`."""
-        super().__init__(tables, host)
-        self._computers, self._noted = computers, ""
+    def __init__(self, party: Party, host: int) -> None:
+        """Create the screen of the phone `host`, with its newest key."""
+        super().__init__(party, host)
+        self._computers, self._noted = party.computers, ""
 
     def check(self, phone: Phone) -> None:
         """Check the state that the phone has just received, and trace a change of its place."""
@@ -228,6 +278,7 @@ class PhoneScreen(_Screen):
         phone.on_app, phone.on_dice = self._check_app, self._check_dice
         async with trio.open_nursery() as nursery:
             nursery.start_soon(self._watch_age, source, PHONE_STALE_SECONDS)
+            nursery.start_soon(self._watch_links, source, PHONE_STALE_SECONDS)
             nursery.start_soon(self._read_reports, source, partial(self._fetch_report, phone))
             await phone.run()
 

@@ -74,7 +74,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
 
     Attributes:
         names: Each host's nickname.
-        numbers: The host number for each identity key.
+        numbers: The host number for each identity key. A phone's newest key is its last one.
         consents: The clicks of each computer's player.
         decisions: What each computer's player has decided.
         approvals: The computers that each computer's player has approved.
@@ -87,7 +87,7 @@ class Hosts(msgspec.Struct, frozen=True, kw_only=True):
     """
 
     names: Sequence[str]
-    numbers: Mapping[bytes, int]
+    numbers: dict[bytes, int]
     consents: Sequence[Consents]
     decisions: Sequence[Decisions]
     approvals: Sequence[Approvals]
@@ -169,6 +169,11 @@ class ObservedTable:
         return self.lineage.first.chain_id
 
     @property
+    def group(self) -> str:
+        """The id of its group, in hexadecimal."""
+        return self.table.descriptor.group.hex()
+
+    @property
     def origin(self) -> ChainState:
         """The state of the earlier table from which this one continues the game."""
         assert self.earlier is not None, "a new game has no origin"
@@ -195,10 +200,10 @@ class ObservedTable:
 
         They are those after each block that `node` may have taken for the last.
         """
-        slot = self.hosts.index(host)
+        slots = [slot for slot, each in enumerate(self.hosts) if each == host]  # One for each key.
         lowest = self.stored_height(node) if node in self.visitors and self.roll_heights else 0
         for ledger in map(self.ledger_at, range(self.ledger.height, lowest - 1, -1)):
-            if slot < len(ledger.bought_in):
+            for slot in [slot for slot in slots if slot < len(ledger.bought_in)][-1:]:
                 yield from (ledger.bought_in[slot] + nets[slot] for nets in ledger.possible_nets())
 
     def stored_height(self, host: int) -> int:
@@ -220,6 +225,8 @@ class ObservedTables:
         self.sizes = SMALL_SIZES if run.scenario.limits.small_screens else Sizes()
         self.last_opened: dict[tuple[int, bytes], ObservedTable] = {}
         """For each host and game, the table at which the host was last."""
+        self.latest: dict[int, ObservedTable] = {}
+        """For each host, the table at which it was last."""
         self._kept: set[tuple[int, Descriptor]] = set()
         self._invariants, self._fail = run.registry.invariants, fail
 
@@ -271,6 +278,7 @@ class ObservedTables:
             with self.checking(table):
                 self._check_arrival(host, table, previous, runtime.replica.final)
             self.last_opened[host, table.game] = table
+        self.latest[host] = table
         self.trace.note(self.now_ms(), host, "table", f"opens table {table.number}")
         observer = NodeObserver(self, table, host, runtime)
         observer.on_start()
@@ -425,7 +433,8 @@ class ObservedTables:
         if self.hosts.are_unattended or not table.table.descriptor.keeps_stacks:
             earlier = []
         is_known = any(self._knows_stack(node, host, each) for each in earlier[:1])
-        if stack == params_of(table.table).buy_in and not is_known:
+        has_new_key = [*self.hosts.numbers.values()].count(host) > 1
+        if stack == params_of(table.table).buy_in and (has_new_key or not is_known):
             return
         if not any(stack in each.closing_stacks(host, node) for each in earlier):
             raise InvariantViolationError(
@@ -463,7 +472,8 @@ class ObservedTables:
         return CountedTable(
             gives_win=not hands or (is_finished and not is_disputed),
             ledger=ledger,
-            nets=dict(zip(table.names, part.nets, strict=False)),
+            names=table.names[: len(part.nets)],
+            slot_nets=part.nets,
             rolls=[roll for _, _, result, _ in blocks for roll in result.rolls],
             time_ms=max((block.result.time_ms for block in blocks), default=0),
             has_ended=has_ended,

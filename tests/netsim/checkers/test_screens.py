@@ -36,7 +36,8 @@ UNCHECKED = {
     },
     "It depends on one node's links, clock or build, which no block records.": {
         "PageState": "guest_address",
-        "TableView": "connections guest_servers no_vote_text clock_text version_text clock_ms",
+        "TableView": """connections elsewhere guest_servers no_vote_text clock_text version_text
+            clock_ms""",
         "AppState": "build",
         "LobbyState": "has_network",
     },
@@ -62,7 +63,7 @@ PRIVATE = {
     "TableView": "pending offer offer_text removed_names addresses asks_for_hall",
     "AppState": """has_home has_quit log_file nickname practice is_table error progress
         internet_notice backs_up_phones warnings copy_warning bluetooth bluetooth_notice
-        bluetooth_problem nearby nearby_problem groups""",
+        bluetooth_problem nearby nearby_problem groups group_places""",
     "LobbyState": """you is_host removed_names link address networks qr bluetooth requests
         addresses asks_for_hall notice internet_notice""",
 }

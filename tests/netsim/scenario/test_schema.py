@@ -56,7 +56,7 @@ def test_scenario_round_trips_through_format_and_parse() -> None:
         ("2, 3, 4", "2, 3, 1", "line 12: a node is listed more than once in the groups"),
         ("2, 3, 4", "2, 9", "line 12: there is no node 9 at a table of 8"),
         ('"f"', '"f+1"', "line 17: 3 Byzantine nodes at a table that allows 2 faulty"),
-        ('"crash"', '"crush"', "line 14: 'crush' is not one of accomplices, bit-rot, black-hole,"),
+        ('"crash"', '"crush"', "line 14: 'crush' is not one of accomplices, all-quit, bit-rot,"),
         ('"crash"', '"follower-flood"', "a follower-flood needs at least one newcomer"),
         ('"1s"', '"1"', "line 15: '1' is not a duration"),
         ("count = 8", 'count = "8"', "line 5: Expected `int`, got `str`, not '8' (nodes.count)"),

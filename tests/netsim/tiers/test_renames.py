@@ -14,10 +14,10 @@ pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 SCENARIO = """
 name = "rename"
 tier = "node"
-duration = "70s"
+duration = "85s"
 nodes = { count = 3 }
 workload = { think = "4s", buttons = ["play-again", "continue", "offer"], whims = ["rename"] }
-fault = [{ kind = "end-game", on = "rolls", nth = 2 }]
+fault = [{ kind = "end-game", on = "rolls", nth = 4 }]
 """
 
 
