@@ -22,7 +22,7 @@ class RosterWithPeople(Roster, frozen=True, kw_only=True):
     @classmethod
     def of(cls, stored: Roster, people: People) -> Self:
         """Return `stored`, with each renamed device under its newest name."""
-        roster = cls(*astuple(stored), people=people)
+        roster = cls(*astuple(without_people(stored)), people=people)
         if not people.renamed:
             return roster
         return replace(roster, entries=tuple(map(roster._with_newest_name, stored.entries)))

@@ -20,7 +20,8 @@ from consensus.encoding import DecodeError, digest, encode
 from node.errors import OperatorError
 from node.group.open_group import last_members
 from node.group.presence import PRESENCE_BYTES_MAX, Presence, parse_presence
-from node.group.roster import Roster
+from node.group.renames import RosterWithPeople
+from node.group.roster import Entry, Roster
 from node.network.frames import ServiceFrame
 from node.network.interfaces import is_neighbor
 from node.network.invite import Invite
@@ -48,16 +49,19 @@ class KnownGroup(msgspec.Struct, frozen=True, kw_only=True):
         names: The name of each other known computer, by identity key.
         games: The ids of the games that count, oldest first.
         is_over: The last of those games has ended.
+        roster: Tells whether a computer may use a new name.
     """
 
     keys: Keys
     names: Mapping[bytes, str]
     games: Sequence[bytes]
     is_over: bool
+    roster: Roster = msgspec.field(default_factory=Roster)
 
     @classmethod
     def read(cls, group: bytes, keys: Keys, roster: Roster, results: ResultStore) -> Self:
         """Collect the facts about the group with this id."""
+        roster = RosterWithPeople.of(roster, results.people(group))
         entries = (*last_members(results, group, before=NO_CHAIN), *roster.entries)
         names = {
             e.identity: e.name for e in entries if not (e.guest or roster.is_removed(e.identity))
@@ -66,7 +70,7 @@ class KnownGroup(msgspec.Struct, frozen=True, kw_only=True):
         games = [game[-1].summary for game in results.games(group)]
         return cls(
             keys=keys, names=names, games=[summary.game for summary in games],
-            is_over=bool(games) and games[-1].status == Status.ENDED,
+            is_over=bool(games) and games[-1].status == Status.ENDED, roster=roster,
         )  # fmt: skip
 
 
@@ -200,7 +204,8 @@ def _place_of(
     invite: Invite, chain_id: bytes, presence: Presence, known: KnownGroup
 ) -> Place | None:
     """Interpret a presence from a link whose handshake has named the table `chain_id`."""
-    host = known.names[invite.host]
+    sender = Entry.of(presence.sender.member)
+    host = sender.name if known.roster.knows(sender) else known.names[invite.host]
     if presence.chain_id != chain_id or key_id(known.keys.identity.public_key) in presence.removed:
         return None
     if chain_id == NO_CHAIN:  # Without a table, only a host accepts links.

@@ -38,6 +38,7 @@ def test_player_who_types_a_new_name_at_home_stays_one_person(visit, start_app):
 
     host, renamed = visit(anna.link), visit(ben.link)
     renamed.locator("#nickname").fill("Benjamin")
+    expect(renamed.get_by_text("Play again keeps the old one")).to_be_visible()
     renamed.get_by_label("Invite link").fill(lobby["lobby"]["link"])
     renamed.get_by_label("Invite link").press("Enter")
     expect(host.locator(".arrivals")).to_contain_text("Benjamin")

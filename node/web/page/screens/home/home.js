@@ -93,6 +93,7 @@ function welcome(app, nickname) {
   const onsubmit = withName(nickname, main?.action ?? openForm);
   const newTable = { id: "open-form", type: "button", onclick: withName(nickname, openForm) };
   const field = { id: "nickname", value: nickname, autocomplete: "nickname", oninput };
+  const isRenamed = app.groups.length > 0 && cleanName(nickname) !== app.nickname;
   return h(
     "section.cloth",
     h("header", h("p.brand hbox", die(5), t("home.brand")), programLinks()),
@@ -103,6 +104,7 @@ function welcome(app, nickname) {
       h("h1", t("home.headline")),
       h("p.lead", t("home.lead")),
       checkedField(t("home.name"), field, ownNameProblem(nickname)),
+      isRenamed && h("p.note", t("home.renamed")),
       main && primaryButton(main.texts, { id: "next-game" }),
       h(
         "div.pair",
