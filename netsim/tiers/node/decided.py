@@ -238,7 +238,9 @@ class DecisionWatch:
         # The approval of a phone ends with its key.
         skipped = {self._computer.name, *self._party.outcasts, *self._party.reset_guests}
         for name in self.decisions.subjects(Fact.APPROVED):
-            if person_of(name) not in skipped:
+            if any(each.has_name(name) and each.name != name for each in group.roster.entries):
+                self.decisions.allow(Decision(Fact.APPROVED, name, holds=False))  # A namesake won.
+            elif person_of(name) not in skipped:
                 self.decisions.check(Fact.APPROVED, name, shown=person_of(name) in listed)
 
     def _see_new_table(self, table: ObservedTable) -> None:
