@@ -77,7 +77,7 @@ class Truth:
         agreed = self._agreed_session
         return {
             "name": member.nickname,
-            "color": self._colors[member.nickname],
+            "color": self._colors[member.nickname.casefold()],
             "stack": position.chips[slot],
             "net": net,
             "bought_in": bought_in,
@@ -114,7 +114,7 @@ class Truth:
     @cached_property
     def _colors(self) -> dict[str, int]:
         members = (member.nickname for member in self.agreed.membership.members)
-        names = dict.fromkeys((*self.record.table.descriptor.people, *members))
+        names = dict.fromkeys(map(str.casefold, (*self.record.table.descriptor.people, *members)))
         return {name: color for color, name in enumerate(names)}
 
     @cached_property
