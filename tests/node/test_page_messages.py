@@ -39,6 +39,7 @@ TERMINAL_ONLY = (
     "node/storage/config.py:write_config",
     # The page has its own texts for these states, and leaves out notices.
     "node/views/diagnosis.py", "node/views/next_game.py", "node/web/guests/server.py:open_unasked",
+    "node/group/roles/elsewhere.py:_choose",
 )  # fmt: skip
 
 
