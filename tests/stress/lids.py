@@ -114,8 +114,15 @@ def late_move(computers: int, *more: str, away: float = 3_600) -> str:
 
 
 def late_move_after_return(computers: int) -> str:
-    """Return a `late_move` whose roll is at the old table, because the host clicks only once."""
-    return late_move(computers, distracted(HOSTS[computers], f"{29 + computers}s", "6s"), away=16)
+    """Return a `late_move` whose roll is at the old table, because the host clicks only once.
+
+    Those who go away make no bet before that, so that the shooter stays and asks for the roll.
+    The others click at a fixed time, whenever their nodes notice the stall.
+    """
+    watchers = (distracted(node, "0s", f"{ROLL_MS}ms") for node in range(2, computers))
+    clickers = (distracted(node, "21s", "10900ms") for node in range(2))
+    host = distracted(HOSTS[computers], "33s", "6s")
+    return late_move(computers, host, *watchers, *clickers, away=16)
 
 
 def late_move_unseen() -> str:
