@@ -494,9 +494,6 @@ REASONS: Mapping[str, str] = {
     "node/group/admission/policy.py Admission._conflict: applicant.guest": (
         "the lobby of a closed table has already refused a phone"
     ),
-    "node/group/join_requests.py JoinRequestHandler._may_be_sought: group.runtime": (
-        "a lobby always admits players, so only a table is asked"
-    ),
     "node/group/join_requests.py JoinRequestHandler._introduce: runtime is None": (
         "a lobby's only member is its host, and the handshake refuses a node's own key"
     ),
