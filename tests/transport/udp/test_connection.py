@@ -93,7 +93,19 @@ async def test_udp_link_delivers_frames_in_order_with_and_without_packet_loss(lo
             assert await read(link, len(frames)) == frames
         assert link.path.name == "udp"
         assert 0 < link.path.round_trip < 1
-        assert (link.path.loss > 0.1) == (loss > 0.1)
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("loss", "delay"), [(0.0, 0.0), (0.3, 0.01)])
+@pytest.mark.usefixtures("either_socket")
+@pytest.mark.trio(run=run_in_virtual_time)
+async def test_udp_link_reports_a_loss_only_on_a_lossy_path(loss: float, delay: float) -> None:
+    # The clean path has no delays: a datagram that `REORDER_WINDOW` others overtake counts as lost.
+    async with udp_link(loss, max_delay=delay) as (link, _, _):
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(link.send, [os.urandom(70_000)])
+            await read(link, 1)
+        assert link.path.loss > 0.1 if loss else link.path.loss == 0
 
 
 @pytest.mark.usefixtures("either_socket")
