@@ -69,8 +69,16 @@ def play_one_roll(players: Sequence[Player]) -> None:
         pairs = zip(players, labels, strict=True)
         return [player for player, label in pairs if "Done" not in label.inner_text()]
 
+    def is_settled() -> bool:
+        """Return True once the other pages name the shooter, whom no later bet can replace."""
+        found = shooters()
+        others = (each.page.locator("#primary") for each in players if each not in found)
+        return len(found) == 1 and all(
+            f"{found[0].name} is the shooter" in button.inner_text() for button in others
+        )
+
     # A page that does not show the others' bets yet can still expect its own player to shoot.
-    wait_until(lambda: len(shooters()) == 1)
+    wait_until(is_settled)
     (shooter,) = shooters()
     for player in players:
         if player is not shooter:
