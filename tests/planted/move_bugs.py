@@ -250,13 +250,13 @@ def _absent_shooter_awaited(patcher: Patcher) -> None:
     patcher.patch(GameSession, "skip_idle_shooter", lambda _self: None)
 
 
-@bug("offer-hidden", rule="split", scenario="one-of-two", seeds=1)
+@bug("offer-hidden", rule="offered", scenario="one-of-two", seeds=1)
 def _offer_hidden(patcher: Patcher) -> None:
     """A node never offers to rejoin the others."""
     patcher.patch(situation, "find_offers", lambda *a, **k: replace(find_offers(*a, **k), open=()))
 
 
-@bug("end-not-offered", rule="split", scenario="end-missed", seeds=1)
+@bug("end-not-offered", rule="offered", scenario="end-missed", seeds=1)
 def _end_not_offered(patcher: Patcher) -> None:
     """A computer that returns after the end stays at the old table."""
     is_offered = vars(Meeting)["is_offered"].fget
