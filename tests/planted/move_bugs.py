@@ -96,7 +96,9 @@ MOVE_SCENARIOS = {
     "forged-start": cheating("forged-start"),
     "forged-checkpoint": cheating("forged-checkpoint"),
     "forged-move": forged_move(),
-    "equal-halves": party(2, 38, _cut_off(1, "19s")) + "liveness.rolls = 0",
+    # The limit ends before a player gives up waiting, and unites the halves with another Continue.
+    "equal-halves": party(2, 38, _cut_off(1, "19s")).replace('"80s"', '"25s"')
+    + "liveness.rolls = 0",
     "one-half-finishes": _match(
         50, _cut_off(1, "2s", "40s"), distracted(1, "18s"), buttons=_NO_NEXT_GAME,
     ),
@@ -304,7 +306,13 @@ def _loss_unlimited(patcher: Patcher) -> None:
     patcher.patch(LossLimit, "allows", lambda _self, _state: True)
 
 
-@bug("halves-swap", rule="split", scenario="equal-halves", seeds=1)
+@bug("halves-stay-apart", rule="split", scenario="equal-halves", seeds=1)
+def _halves_stay_apart(patcher: Patcher) -> None:
+    """Neither of two branches that can both play is offered to the other's player."""
+    _offer_hidden(patcher)
+
+
+@bug("halves-swap", rule="L", scenario="equal-halves", seeds=1)
 def _halves_swap(patcher: Patcher) -> None:
     """A computer does not tell the others that it is moving to their table."""
     patcher.patch(presence_sender, "presence_for", lambda *a: replace(presence_for(*a), joins=b""))
