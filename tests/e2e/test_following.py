@@ -112,7 +112,14 @@ def test_one_click_leads_from_the_old_match_to_the_lobby(room, count):
         others.append(room.open(name, room.apps[name].link, LAPTOP))
     for player in others:
         player.sees("Anna has opened a lobby for the next game.")
-    for player in others:
+    first, *later = others
+    places = [player.button("Go to the lobby").bounding_box() for player in later]
+    first.press("Go to the lobby")
+    for player, place in zip(later, places, strict=True):
+        room.apps[player.name].wait_for_view(lambda view: view["next_game"]["is_possible"])
+        player.sees("Join the others?")
+        assert player.button("Go to the lobby").bounding_box() == place
+    for player in later:
         player.press("Go to the lobby")
     for player in others:
         player.sees(f"{count} players are here")

@@ -73,7 +73,16 @@ function offerTexts({ kind, names, is_finished: isFinished }) {
 }
 
 /**
- * Return the notice that offers the group's lobby at a table that can play on.
+ * Return the offer of the group's lobby if it belongs in a notice. The first players who accept it
+ * may stop the table, and a dialog would then cover the button that the others are about to press.
+ */
+export function offeredLobby() {
+  const { offer, ended, next_game: next } = game.view;
+  return offer?.kind === "lobby" && !(ended && next.is_possible) ? offer : null;
+}
+
+/**
+ * Return the notice that offers the group's lobby.
  *
  * @param {Api<"OfferView">} offer
  * @returns {import("./notices.js").Notice}
@@ -269,6 +278,7 @@ export function promptIfStalled() {
     return;
   }
   if (state.isRequested) openStalled();
+  if (isOwner && offeredLobby()) return;
   const { next_game: next, offer } = game.view;
   // Whoever has declined to rejoin is not urged to split the game.
   const isSuggested = next.is_suggested && (!game.isLeftBehind || next.offer || next.is_over);

@@ -10,7 +10,7 @@ import { closeConfirm, closeSheet, setDialogNotices } from "../ui/dialog.js";
 import { h } from "../ui/dom.js";
 import { avatar, colorOf } from "../ui/player.js";
 import * as actions from "./actions.js";
-import { isStalled, lobbyNotice, openStalled, promptIfStalled } from "./next_game.js";
+import { isStalled, lobbyNotice, offeredLobby, openStalled, promptIfStalled } from "./next_game.js";
 import { openHall, seatQuestions } from "./seats.js";
 
 /**
@@ -130,8 +130,9 @@ function motionNotice(motion) {
 function* allNotices() {
   if (!isOwner || !game?.isMember || game.connectionError || game.isInOtherTab) return;
   const { view } = game;
-  if (view.offer?.kind === "lobby" && !view.next_game.is_possible) yield lobbyNotice(view.offer);
-  if (isStalled() && !game.waitingFor.length) {
+  const lobby = offeredLobby();
+  if (lobby) yield lobbyNotice(lobby);
+  else if (isStalled() && !game.waitingFor.length) {
     const text = t(view.offer ? "panels.stalled.movedTitle" : "panels.notices.stuck");
     yield { key: "stuck", text, accept: [t("panels.notices.options"), openStalled] };
   }
