@@ -16,7 +16,7 @@ from node.cli.main import commands
 from node.game.operations import Operation
 from node.game.params import GameParams
 from node.game.receipts import ReceiptCode
-from node.game.registry import NUMBERS, encode_choice, rules_of_table
+from node.game.registry import BUILT_IN, encode_choice, rules_of_table
 from node.game.rules import GameRules
 from node.replica.membership import MemberOperation
 from node.storage.config import DataDir, TableDir
@@ -183,9 +183,9 @@ def test_make_targets_in_documents_exist() -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("game", NUMBERS)
+@pytest.mark.parametrize("game", BUILT_IN)
 def test_terminal_help_explains_every_bet_of_the_game(game: str) -> None:
-    rules = rules_of_table(GameParams(rules=encode_choice(NUMBERS[game])))
+    rules = rules_of_table(GameParams(rules=encode_choice(BUILT_IN[game].number)))
     assert not isinstance(rules, str), rules
     bet_words = {form.split()[0] for form, _ in rules.bet_help}
     names = {
@@ -205,7 +205,7 @@ def test_game_guide_mentions_every_member_of_game_rules() -> None:
 
 
 def test_craps_rules_document_lists_every_bet() -> None:
-    rules = rules_of_table(GameParams(rules=encode_choice(NUMBERS["craps"])))
+    rules = rules_of_table(GameParams(rules=encode_choice(BUILT_IN["craps"].number)))
     assert not isinstance(rules, str), rules
     text = read_text("docs/craps.md")
     bet_words = dict.fromkeys(form.split()[0] for form, _ in rules.bet_help)

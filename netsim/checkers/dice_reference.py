@@ -14,6 +14,11 @@ def dice_from_proof(proof: bytes, serial: int, number: int, game: GameReference)
     """Compute the dice of roll `number` in session `serial` from the roll proof."""
     seed = tagged_hash(b"roll", proof)
     seed = tagged_hash(b"dice", seed + serial.to_bytes(8, "big") + number.to_bytes(8, "big"))
+    if game.weights:
+        ticket = int.from_bytes(seed, "big") % sum(game.weights)
+        for index, weight in enumerate(game.weights):
+            if (ticket := ticket - weight) < 0:
+                return (index,)
     stream, sides, block = seed, list[int](), 0
     while True:
         sides += [byte % 6 + 1 for byte in stream if byte < 252]

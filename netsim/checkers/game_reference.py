@@ -8,7 +8,7 @@ payout in the game must also be made in its model.
 from abc import ABC, abstractmethod
 from collections.abc import Collection, Mapping, Sequence
 from fractions import Fraction
-from typing import ClassVar, NamedTuple
+from typing import ClassVar, NamedTuple, override
 
 from node.game.options import StakeLimits
 
@@ -44,6 +44,8 @@ class GameReference(ABC):
         dice_tag: The domain separation tag for hashing a roll's seed into more random bytes
             (PROTOCOL 11.6).
         rolls: Every ordered roll of the dice. All are equally likely.
+        weights: If the game draws an outcome instead, the weight of each. `rolls` then follows,
+            and has each outcome's index in place of the dice.
         numbers: The kinds that the model covers, each with the numbers that any table may offer.
             Simulated players bet on one of the first two kinds in order to roll.
         flat_kinds: For each kind of odds bet, the kind of bet that it backs, such as the pass line.
@@ -53,8 +55,14 @@ class GameReference(ABC):
     dice_tag: ClassVar[bytes]
     rolls: ClassVar[Sequence[tuple[int, ...]]]
     numbers: ClassVar[Mapping[int, Sequence[int]]]
+    weights: ClassVar[Sequence[int]] = ()
     flat_kinds: ClassVar[Mapping[int, int]] = {}
     vig_on_win = False
+
+    @override
+    def __init_subclass__(cls) -> None:
+        if cls.weights:
+            cls.rolls = [(index,) for index in range(len(cls.weights))]
 
     @abstractmethod
     def resolve_bet(
@@ -105,8 +113,11 @@ class GameReference(ABC):
         if self.vig(kind, number, stake):
             return Fraction(stake)
         results = [self.resolve_bet(kind, number, 1, point, dice) for dice in self.rolls]
-        decided = [result for result in results if result != STAYS]
-        profits = [stake * each.win // each.per for each in decided if each.outcome == "wins"]
-        returned = sum(stake + profit - profit * rake_bp // 10_000 for profit in profits)
-        expected = Fraction(returned, len(decided))
+        returned = decided = 0
+        for result, weight in zip(results, self.weights or [1] * len(results), strict=True):
+            decided += weight * (result != STAYS)
+            if result.outcome == "wins":
+                profit = stake * result.win // result.per
+                returned += weight * (stake + profit - profit * rake_bp // 10_000)
+        expected = Fraction(returned, decided)
         return expected if self.is_contract(kind, number, point) else max(expected, Fraction(stake))

@@ -156,7 +156,8 @@ class CountedGame:
         if charts.gaps:
             expect("the awards despite missed rolls", awards, {})
             return
-        totals = Counter(sum(roll.dice) for roll in self.table.rolls)
+        is_named = any(each.name for each in charts.dice)  # As in a game from a package.
+        totals = Counter(roll.outcome if is_named else sum(roll.dice) for roll in self.table.rolls)
         expect("the number of rolls", charts.rolls, totals.total())
         expect("the dice", Counter({each.total: each.count for each in charts.dice}), totals)
         course, best_rolls = self._follow_rolls()

@@ -202,7 +202,7 @@ class TableSection(_Section, frozen=True):
     """The `[table]` section: the game, its house rules and its guests. Not in the process tier.
 
     Attributes:
-        game: The game: `craps` or `sicbo`.
+        game: The game: `craps`, `sicbo` or an installed one.
         rules: Each entry is `NAME=VALUE`. The name is `buy_in`, `bank`, or one that
             `bitcraps rules` lists. The defaults differ from a real table's: `buy_in=10000`,
             `betting_min_ms=3000`, `betting_max_ms=10000`, and in craps wider bet limits.

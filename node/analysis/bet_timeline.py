@@ -22,7 +22,7 @@ from node.analysis.traffic import read_traffic
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import BlockResult, RollResult, describe
-from node.game.registry import valid_rules
+from node.game.registry import outcome_name, valid_rules
 from node.game.rules import BetKey
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.prover import accepted_bet
@@ -36,6 +36,7 @@ from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
 from node.replica.state import ChainState
 from node.time_format import format_date, format_exact_time
+from node.views.wording import roll_text
 
 _Blocks = Iterator[tuple[Committed, BlockResult, Replica]]
 """The executed blocks of a replay, each with the replica that executed it."""
@@ -234,7 +235,8 @@ class _BetTimeline:
 
     def _describe_roll(self, tracker: BetTracker, roll: ProvedRoll, replica: Replica) -> None:
         self.delays.on_roll()
-        dice = " ".join(map(str, roll.result.dice))
+        name = outcome_name(valid_rules(replica.setup.params), roll.result.dice)
+        dice = roll_text(roll.result.dice, name)
         if tracker.row_of(roll.result, roll.proved) is None:
             change = _board_change_text(roll.result, roll.proved)
             self._add_line(f"rolled {dice}{change}, which did not affect the bet")

@@ -28,12 +28,12 @@ from consensus.vss.dealing import AckPayload, DealHeader
 from consensus.vss.reveal import RevealPayload
 from node.game.operations import PlaceBet, PlaceBets, Reduce, TakeDown, Working
 from node.game.receipts import BlockResult, describe
-from node.game.registry import valid_rules
+from node.game.registry import outcome_name, valid_rules
 from node.game.rules import GameRules
 from node.proofs.receipt import operation_text, operations_of
 from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
-from node.views.wording import plural
+from node.views.wording import plural, roll_text
 
 HASH_CHARS = 8
 """Hex digits shown of a block hash: enough to distinguish the blocks of one play session."""
@@ -108,7 +108,8 @@ class Describer:
             gains = Counter[int]()
             for bet in roll.bets:
                 gains[bet.player] += bet.profit - bet.lost - bet.vig - bet.rake
-            text = f"{roll.number} is {' '.join(map(str, roll.dice)) or roll.failure}"
+            dice = roll_text(roll.dice, outcome_name(rules, roll.dice))
+            text = f"{roll.number} is {dice or roll.failure}"
             for slot, gain in sorted(gains.items()):
                 text += f"; {names.get(slot, f'player {slot}')} {gain:+,}" if gain else ""
             yield "roll", -1, text

@@ -733,7 +733,7 @@ function drawPlay({ g, x, y, top }) {
     else if (kind === "roll") g.fillRect(left - 0.75, middle - 7, 1.5, 14);
     else if (left > diceEnd) g.stroke(new Path2D(`M${left} ${middle + 4}l-4 -8h8z`));
     if (kind === "roll" && left > diceEnd) {
-      const faces = / is ([1-6 ]+)/.exec(text)?.[1].split(" ") ?? [];
+      const faces = /^\d+ is ([1-6](?: [1-6])+)(?:;| \(|$)/.exec(text)?.[1].split(" ") ?? [];
       const dice = faces.map((face) => "⚀⚁⚂⚃⚄⚅"[+face - 1]).join("");
       g.fillText(dice, left + 2, middle + 7);
       diceEnd = left + g.measureText(dice).width + 4;

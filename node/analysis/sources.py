@@ -23,6 +23,7 @@ from node.analysis.run_cache import RecordedRun, map_runs_cached, release_text, 
 from node.analysis.transcript import Finding, Transcript
 from node.analysis.transcript_report import TranscriptObserver
 from node.errors import OperatorError
+from node.game.registry import missing_package_in
 from node.recording.clock_log import SteadyClock
 from node.recording.entries import TIME_MS_MAX, Entry, Input, RunStart
 from node.recording.log_setup import LOG_FILE
@@ -37,6 +38,7 @@ from node.recording.run_summary import (
 from node.replica.effects import ReplicaEffect
 from node.storage.config import DataDir
 from node.storage.files import exists, is_locked, is_present, list_directory
+from node.texts import as_clause
 
 FOLDER_DEPTH_MAX = 2
 """How far below a given path the data directories of nodes are looked for."""
@@ -397,6 +399,8 @@ class _RunReplay:
         yield Transcribed(self._transcript, entry, self._transcript.read(entry))
 
     def _gap(self) -> ReplayGap:
+        if missing := missing_package_in(self._start.params):
+            return ReplayGap("", f"{as_clause(missing)}; only that package shows {NOT_REPLAYED}")
         maker = release_text(self._start.version)
         if self._start.version == __version__:
             maker = f"another build of {maker}"

@@ -15,11 +15,13 @@ from consensus.encoding import DecodeError
 from node.analysis.sources import Recording
 from node.analysis.timeline import TimelineEvent
 from node.errors import OperatorError
+from node.game.registry import outcome_name
 from node.game.rules import derive_roll
 from node.proofs.without_rules import dice_rules
 from node.storage.config import TableDir
 from node.storage.store_copy import open_copy
 from node.storage.table_file import load_table
+from node.views.wording import roll_text
 
 
 class StoredDice:
@@ -45,10 +47,10 @@ class StoredDice:
         texts = defaultdict[int, list[str]](list)
         with suppress(OperatorError, DecodeError):
             for height, number, dice in self._read():
-                texts[height].append(f"{number} is {' '.join(map(str, dice))}")
+                texts[height].append(f"{number} is {dice}")
         return texts
 
-    def _read(self) -> Iterator[tuple[int, int, tuple[int, ...]]]:
+    def _read(self) -> Iterator[tuple[int, int, str]]:
         directory = self._source.data_dir
         table = load_table(TableDir(directory).table, needs_rules=False)
         rules = dice_rules(table.descriptor)
@@ -57,4 +59,4 @@ class StoredDice:
         with open_copy(directory) as store:
             for roll in store.rolls():
                 _, dice = derive_roll(rules, recompute_seed(roll.proof), roll.session, roll.number)
-                yield roll.height, roll.number, dice
+                yield roll.height, roll.number, roll_text(dice, outcome_name(rules, dice))

@@ -9,6 +9,7 @@ import msgspec
 from node.api.watcher import TableWatcher
 from node.game.operations import bets_of
 from node.game.receipts import RollResult
+from node.game.registry import outcome_name
 from node.game.rules import BetKey
 from node.lifecycle.open_table import OpenTable
 from node.replica.mempool import operations_in
@@ -53,7 +54,8 @@ class DiceRolled(msgspec.Struct, frozen=True, kw_only=True):
     Attributes:
         session: The session's number.
         number: The roll's number in its session, from 1.
-        dice: The face of each die.
+        dice: The face of each die. If the game draws an outcome instead, only its index.
+        outcome: At a game from a package, the name of the outcome; otherwise "".
         payouts: The bets that the roll decided or moved. All other bets stay up.
     """
 
@@ -61,6 +63,7 @@ class DiceRolled(msgspec.Struct, frozen=True, kw_only=True):
     number: int
     dice: tuple[int, ...]
     payouts: tuple[Payout, ...]
+    outcome: str = ""
 
 
 TableEvent: TypeAlias = BetPlaced | DiceRolled | EventsDropped
@@ -72,7 +75,13 @@ def dice_rolled(table: OpenTable, roll: RollResult) -> DiceRolled:
         Payout(player=_nickname(table, paid.player), bet=paid.name, chips=paid.chips)
         for paid in roll_view(roll, table.rules).payouts
     )
-    return DiceRolled(session=roll.session, number=roll.number, dice=roll.dice, payouts=payouts)
+    return DiceRolled(
+        session=roll.session,
+        number=roll.number,
+        dice=roll.dice,
+        payouts=payouts,
+        outcome=outcome_name(table.rules, roll.dice),
+    )
 
 
 def _bets_placed(table: OpenTable, block: ActionsExecuted) -> Iterator[BetPlaced]:

@@ -11,7 +11,7 @@ from node.control.requests import ApproveComputers, DecideRequest, LeaveTable
 from node.game.operations import CreateSession, Sit
 from node.game.params import SESSIONS_MAX
 from node.game.receipts import ReceiptCode
-from node.game.registry import NUMBERS
+from node.game.registry import game_named
 from node.lifecycle.open_table import OpenTable
 from node.runtime.events import ActionsExecuted, StateSynced
 from node.runtime.reporting import collect_statistics
@@ -72,7 +72,7 @@ class Player:
                 is 1 by default. Or this player has created 32 sessions that are still open.
         """
         table = await self._watcher.table()
-        (receipt,) = await self._watcher.submit(CreateSession(NUMBERS[table.rules.name]))
+        (receipt,) = await self._watcher.submit(CreateSession(game_named(table.rules.name).number))
         require_accepted(table, [receipt])
         (number,) = receipt.values
         return await self.sit(number)

@@ -17,13 +17,13 @@ from typing import Any
 import msgspec
 import trio
 
-from node.bots.strategies import STRATEGIES
+from node.bots.strategies import strategies_of
 from node.control.api import Caller
 from node.control.control_socket import NoAnswerError, open_control, query_node, serve_control
 from node.control.requests import ROUTES, GetInvite, GetStatus
 from node.errors import OperatorError
 from node.game.params import encode_params
-from node.game.registry import DEFAULT_GAME, NUMBERS, PRESETS
+from node.game.registry import DEFAULT_GAME, PRESETS
 from node.game.session import COUNTDOWN_MS
 from node.group.roles.lobby_host import NewTable
 from node.lifecycle.node import AtTable, Hosting, Joining, Node, NodeOptions
@@ -207,7 +207,7 @@ def _seat_arguments(plan: DemoPlan, index: int) -> tuple[str, ...]:
     data = ("--data", str(plan.directory_of(name)))
     if name == plan.you:
         return data
-    legal = [each for each in STRATEGIES[NUMBERS[plan.game]] if each != "illegal"]
+    legal = [each for each in strategies_of(plan.game) if each != "illegal"]
     strategies = legal[:DEMO_STRATEGIES]
     limit = () if plan.rolls is None else ("--rolls", str(plan.rolls))
     pace = ("--pace", str(plan.pace_seconds)) if plan.pace_seconds else ()

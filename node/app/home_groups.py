@@ -8,7 +8,7 @@ from node.replica.names import TABLE_MARK, name_key, table_nickname
 from node.results.standings import PlayerStanding, group_standings, standings, winners
 from node.results.stored_games import StoredGame, latest_game
 from node.results.summary import Status
-from node.storage.table_file import OtherVersionError
+from node.storage.table_file import MissingGameError
 from node.web.state.app_state import EarlierGame, HomeGroup
 
 GAMES_LISTED = 100
@@ -97,7 +97,8 @@ def _describe_group(tables: Sequence[StoredGame], node: Node, nickname: str) -> 
             can_resume=table.unfinished_table is not None and not is_closed,
             has_result=table.summary is not None,
             has_unsettled_roll=any(other.has_unsettled_roll for other in stored),
-            has_older_rules=isinstance(table.error, OtherVersionError),
+            has_older_rules=table.has_other_rules,
+            needs_game=table.error.program if isinstance(table.error, MissingGameError) else "",
         )
     own_row = next((index for index, row in enumerate(people) if is_me(row)), -1)
     newest_first = dict.fromkeys(table.game for table in tables if table.game in games)

@@ -8,12 +8,11 @@ import trio
 
 from node.app.listing import Listing
 from node.bots.player import Bot, agree_to_offers
-from node.bots.strategies import STRATEGIES, find_strategy, is_strategy_file
+from node.bots.strategies import find_strategy, is_strategy_file, strategies_of
 from node.bots.strategies.moves import Strategy
 from node.bots.strategies.user_file import StrategyError
 from node.control.control import Control
 from node.errors import unwrap_operator_error
-from node.game.registry import NUMBERS
 from node.game.rules import GameRules
 from node.lifecycle.node import Node
 from node.lifecycle.open_table import OpenTable
@@ -73,7 +72,7 @@ def _make_strategy(rules: GameRules, name: str) -> Strategy:
     Raises:
         StrategyError: The strategy's file cannot be read or compiled.
     """
-    strategies = STRATEGIES[NUMBERS[rules.name]]
+    strategies = strategies_of(rules.name)
     if not (is_strategy_file(name) or name in strategies):
         name = next(iter(strategies))
     return find_strategy(rules, name, tell)(rules, secrets.randbits(64))

@@ -1,13 +1,15 @@
 """The output of `bitcraps verify` for a table whose rules this program lacks."""
 
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Any
 
+from node.game.registry import outcome_name
+from node.game.rules import GameRules
 from node.proofs.chain_evidence import ChainEvidence
 from node.proofs.receipt import ProvedReceipt, operation_text, when_text
 from node.proofs.verifier import BundleEvidence
 from node.proofs.without_rules import Evidence
-from node.views.wording import plural
+from node.views.wording import plural, roll_text
 
 CHECKS = {
     "founders": "the founders' signatures of the table",
@@ -21,6 +23,12 @@ CHECKS = {
     "dice": "the dice that those secrets give",
 }
 """The description of each entry that the list `checked` can have."""
+
+
+def dice_to_dict(rules: GameRules | None, dice: Sequence[int]) -> dict[str, object]:
+    """Return a roll's field `dice`, and for a game from a package also `outcome`."""
+    name = "" if rules is None else outcome_name(rules, dice)
+    return {"dice": list(dice), **({"outcome": name} if name else {})}
 
 
 def evidence_to_dict(evidence: Evidence) -> dict[str, object]:
@@ -57,7 +65,7 @@ def _bundle_to_dict(evidence: BundleEvidence) -> dict[str, object]:
                 "number": roll.number,
                 "height": roll.height,
                 "time_ms": evidence.times_ms[roll.height],
-                "dice": list(roll.dice),
+                **dice_to_dict(evidence.dice, roll.dice),
                 "failure": roll.failure,
             }
             for roll in evidence.rolls
@@ -90,7 +98,7 @@ def evidence_lines(result: dict[str, Any]) -> Iterator[str]:
             yield f"skipped {plural(unchecked, 'roll')} in blocks that only a move has made final"
         return
     for roll in result["rolls"]:
-        dice = " ".join(map(str, roll["dice"]))
+        dice = roll_text(roll["dice"], roll.get("outcome", ""))
         outcome = "was voided" if roll["failure"] else f"is {dice}," if dice else "was settled"
         when = when_text(roll["height"], roll["time_ms"])
         yield f"roll    {roll['number']} of session {result['session']} {outcome} {when}"

@@ -24,7 +24,7 @@ from node.cli.options import (
     session_option,
     table_option,
 )
-from node.cli.partial_check import evidence_lines, evidence_to_dict
+from node.cli.partial_check import dice_to_dict, evidence_lines, evidence_to_dict
 from node.cli.progress import ProgressLine
 from node.errors import OperatorError, printable_line
 from node.game.operations import Rebuy, SetPaused
@@ -59,7 +59,7 @@ from node.storage.config import DataDir
 from node.storage.files import atomic_file
 from node.storage.table_file import Table, load_table, rules_of
 from node.texts import join_names
-from node.views.wording import plural
+from node.views.wording import plural, roll_text
 
 EXIT_PROVED, EXIT_REFUTED, EXIT_INCONCLUSIVE = 0, 1, 2
 LISTED_OPERATIONS = (
@@ -365,7 +365,7 @@ def _proof_to_dict(proof: VerifiedBundle) -> dict[str, object]:
                 "number": roll.result.number,
                 "height": roll.height,
                 "time_ms": proof.times_ms[roll.height],
-                "dice": list(roll.result.dice),
+                **dice_to_dict(proof.rules, roll.result.dice),
                 "payouts": len(roll.result.bets),
                 "failure": roll.result.failure,
             }
@@ -499,7 +499,7 @@ def _roll_text(roll: dict[str, Any], session: object) -> str:
     when = when_text(roll["height"], roll["time_ms"])
     if roll["failure"]:
         return f"{name} was voided {when}: the game hit an error, and all bets were returned"
-    dice, payouts = " ".join(map(str, roll["dice"])), roll["payouts"]
+    dice, payouts = roll_text(roll["dice"], roll.get("outcome", "")), roll["payouts"]
     return f"{name} is {dice}, {when}; {plural(payouts, 'payout')} recomputed"
 
 

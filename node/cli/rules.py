@@ -6,9 +6,10 @@ from typing import NamedTuple
 import click
 
 from consensus.encoding import Record
+from node.cli.game_choice import GameName, warn_of_packages
 from node.game.options import OptionFormat, rule_help
 from node.game.params import GameParams
-from node.game.registry import NUMBERS, game_named
+from node.game.registry import all_games, game_named
 from node.settings.table_rules import format_rule_value, parse_params
 from node.views.columns import align_columns
 
@@ -26,7 +27,9 @@ _HEADER = RuleRow("rule", "default", "unit", "meaning")
 
 
 @click.command()
-@click.option("--game", type=click.Choice(tuple(NUMBERS)), help="Leave out the other games' rules.")
+@click.option(
+    "--game", type=GameName(), callback=warn_of_packages, help="Leave out the other games' rules."
+)
 def rules(game: str | None) -> None:
     """List the table rules with their defaults and meanings.
 
@@ -34,7 +37,7 @@ def rules(game: str | None) -> None:
     are fixed when it opens.
     """
     sections = {"Rules of every table": rule_rows(GameParams(), {})}
-    for name in [game] if game else NUMBERS:
+    for name in [game] if game else [each.name for each in all_games()]:
         options = parse_params(name, ())[1].options
         sections[f"House rules of {name}"] = rule_rows(options, game_named(name).formats)
     for title, rows in sections.items():

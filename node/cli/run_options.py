@@ -11,10 +11,11 @@ import click
 
 from node.app.run import RunOptions
 from node.app.table_services import BotOptions
-from node.bots.strategies import STRATEGIES, is_strategy_file
+from node.bots.strategies import is_strategy_file, strategies_of
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import WholeNumber, input_validation, internet_options, public_options
 from node.game.params import PLAYERS_MAX
+from node.game.registry import BUILT_IN, all_games
 from node.group.admission.addresses import SEATS_PER_ADDRESS
 from node.group.admission.policy import Approves
 from node.lifecycle.node import NodeOptions
@@ -23,9 +24,7 @@ from node.recording.stderr_log import logging_to_stderr
 from node.storage.internet import InternetOptions
 from transport.base import Address, parse_address
 
-_STRATEGY_NAMES = tuple(
-    dict.fromkeys(name for strategies in STRATEGIES.values() for name in strategies)
-)
+_STRATEGY_NAMES = tuple(dict.fromkeys(name for game in BUILT_IN for name in strategies_of(game)))
 _LOG_LEVELS = {"info": logging.INFO, "debug": logging.DEBUG}
 OPTION_SECTIONS = {
     "Options for bots": ("bot", "rolls", "pace"),
@@ -146,9 +145,11 @@ def _check_bot(bot: str) -> str:
         with input_validation():
             check_strategy_file(bot)
     elif bot not in _STRATEGY_NAMES:
-        raise click.BadParameter(
-            f"{bot!r} is not one of {', '.join(_STRATEGY_NAMES)}, or a file that ends in .py"
-        )
+        names = dict.fromkeys(name for game in all_games() for name in strategies_of(game.name))
+        if bot not in names:
+            raise click.BadParameter(
+                f"{bot!r} is not one of {', '.join(names)}, or a file that ends in .py"
+            )
     return bot
 
 

@@ -9,14 +9,14 @@ from typing import Any
 import click
 
 from node.bots.simulation import Result, SimulationPlan, StrategyOutcome, simulate as play
-from node.bots.strategies import STRATEGIES, check_strategy, is_strategy_file
+from node.bots.strategies import check_strategy, is_strategy_file, strategies_of
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import WholeNumber, input_validation
 from node.cli.progress import ProgressLine
 from node.cli.table_options import params_options
 from node.errors import OperatorError
 from node.game.params import GameParams
-from node.game.registry import NUMBERS
+from node.game.registry import BUILT_IN
 from node.game.rules import GameRules
 from node.views.columns import max_width, pad
 from node.views.wording import plural
@@ -35,7 +35,7 @@ BUY_IN = 500
 @click.option(
     "--strategy", "names", required=True, metavar="A,B,...",
     help="Strategies to compare: Python files of your own (FILE.py), or built-in ones. "
-    + "; ".join(f"{game}: {', '.join(STRATEGIES[NUMBERS[game]])}" for game in NUMBERS) + ".",
+    + "; ".join(f"{game}: {', '.join(strategies_of(game))}" for game in BUILT_IN) + ".",
 )  # fmt: skip
 @click.option(
     "--hands", type=WholeNumber(1, HANDS_MAX), default=10_000, show_default=True,

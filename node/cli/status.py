@@ -41,7 +41,7 @@ from node.views.columns import isolate_names
 from node.views.diagnosis import diagnosis_to_dict, pause_text
 from node.views.fairness import FairnessMeter, fairness_to_dict, verdict_text
 from node.views.unapproved import unapproved_warning
-from node.views.wording import as_sentence, fault_tolerance_text
+from node.views.wording import as_sentence, fault_tolerance_text, roll_text
 from transport.base import BROKER_PATH
 
 
@@ -115,13 +115,14 @@ def roll_to_dict(roll: SettledRoll) -> dict[str, object]:
         "number": roll.number,
         "height": roll.height,
         "dice": list(roll.dice),
+        **({"outcome": roll.outcome} if roll.outcome else {}),
         "proof": roll.proof.hex(),
         "check_command": verification_command(roll),
     }
 
 
 def _roll_text(roll: SettledRoll) -> str:
-    dice = " ".join(map(str, roll.dice))
+    dice = roll_text(roll.dice, roll.outcome)
     return (
         f"roll {roll.number} of the session with serial {roll.session}, "
         f"settled in block {roll.height}: {dice}\n"

@@ -11,8 +11,9 @@ from pathlib import Path
 import click
 from click.core import ParameterSource
 
+from node.cli.game_choice import GameName, warn_of_packages
 from node.cli.options import WholeNumber, data_option, input_validation
-from node.game.registry import DEFAULT_GAME, NUMBERS, PRESETS
+from node.game.registry import DEFAULT_GAME, PRESETS
 from node.settings.defaults import BANK_MIN, BUY_IN, BUY_INS_PER_BANK
 from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import parse_params
@@ -20,8 +21,8 @@ from node.storage.config import DataDir
 from node.storage.table_file import load_table, params_of, rules_of
 
 game_option = click.option(
-    "--game", type=click.Choice(tuple(NUMBERS)), default=DEFAULT_GAME, show_default=True,
-    help="Game to play.",
+    "--game", type=GameName(), default=DEFAULT_GAME, show_default=True, callback=warn_of_packages,
+    help="Game to play: a built-in one, or an installed one.",
 )  # fmt: skip
 """Adds the `--game` option to a command."""
 

@@ -8,12 +8,11 @@ import click
 from node.cli.options import data_option, input_validation, select_table
 from node.cli.stored_status import STATUS_TEXTS
 from node.errors import printable_line
-from node.game.versions import release_of
 from node.results.result_store import ResultStore
 from node.results.stored_games import StoredGame, delete_table, list_games
 from node.results.summary import Status
 from node.storage.config import DataDir
-from node.storage.table_file import OtherVersionError
+from node.storage.table_file import MissingGameError, OtherVersionError
 from node.time_format import format_date
 from node.views.columns import isolate_names
 
@@ -67,12 +66,14 @@ def _status_text(game: StoredGame) -> str:
 
 
 def _needed_program(game: StoredGame) -> str | None:
-    return release_of(game.error.version) if isinstance(game.error, OtherVersionError) else None
+    return game.error.program if isinstance(game.error, OtherVersionError) else None
 
 
 def _files_text(game: StoredGame) -> str:
     if game.error is None:
         return "stored" if game.has_files else "deleted"
+    if isinstance(game.error, MissingGameError):
+        return "game not installed"
     return "other version" if isinstance(game.error, OtherVersionError) else "damaged"
 
 

@@ -6,6 +6,7 @@ the parsed commands.
 
 import difflib
 from collections.abc import Sequence
+from functools import lru_cache
 from typing import TypeAlias
 
 import msgspec
@@ -48,7 +49,7 @@ from node.game.operations import (
 )
 from node.game.parsing import example_command, parse_amount, tokenize
 from node.game.receipts import Receipt, ReceiptCode, describe
-from node.game.registry import NUMBERS
+from node.game.registry import game_named
 from node.game.rules import Bet, BetKey, GameRules
 from node.replica.membership import EndGame, RemoveGuests, SetLocked
 from node.replica.mempool import AnyOperation
@@ -221,6 +222,8 @@ def parse_line(
     if len(line) > LINE_CHARS_MAX:
         return _too_long(line)
     words, rules = line.lower().split(), view.current_rules(rules)
+    if view.session >= 0 and view.own.seated and _is_plain_bet(words, rules):
+        return _parse_bet(tokenize(line), view, rules, is_terminal=is_terminal)
     if not (is_terminal or _TERMINAL_WORDS.isdisjoint(words[:1])):
         return not_playable(line)
     if words[:1] == ["agree"]:
@@ -243,7 +246,7 @@ def parse_line(
         case ["standings"]:
             return ShowStandings()
         case ["open"]:
-            return Play((CreateSession(NUMBERS[rules.name]),))
+            return Play((CreateSession(game_named(rules.name).number),))
         case ["sit" | "game" | "finish" as word, number]:
             return _parse_session_command(word, number, view)
         case ["lock" | "unlock" as word]:
@@ -284,6 +287,16 @@ def parse_line(
             return Refused(f"can't understand {' '.join(words)!r}{advice}")
         case _:
             return _parse_bet(words, view, rules, is_terminal=is_terminal)
+
+
+def _is_plain_bet(words: Sequence[str], rules: GameRules) -> bool:
+    """Return True for a bet's name and an amount. A package may name a bet like a command."""
+    return " ".join(words[:-1]) in _bet_names(rules) and parse_amount(words[-1]) is not None
+
+
+@lru_cache(maxsize=16)
+def _bet_names(rules: GameRules) -> frozenset[str]:
+    return frozenset(map(rules.bet_name, rules.bet_keys))
 
 
 def refusal_text(

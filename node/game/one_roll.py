@@ -5,10 +5,12 @@ player with a bet may be the shooter, and the dice move to the next seat after e
 """
 
 from collections.abc import Callable, Mapping, Sequence, Set as AbstractSet
+from functools import partial
 from math import lcm
 from typing import NamedTuple
 
 from consensus.encoding import Record
+from node.game.dice import draw_outcome
 from node.game.options import StakeLimits
 from node.game.parsing import grouped_pays_text, invalid_amount_message, parse_amount
 from node.game.rules import (
@@ -49,12 +51,13 @@ class BetFamily(NamedTuple):
 class Outcomes(NamedTuple):
     """The possible outcomes of a game's roll, with their names and relative probabilities.
 
-    `roll` maps a 32-byte seed to (outcome index, dice).
+    `roll` maps a 32-byte seed to (outcome index, dice). Without it, the game has no dice, and one
+    outcome is drawn by its weight.
     """
 
     names: tuple[str, ...]
     weights: tuple[int, ...]
-    roll: Callable[[bytes], tuple[int, tuple[int, ...]]]
+    roll: Callable[[bytes], tuple[int, tuple[int, ...]]] | None = None
 
 
 class OneRollRefusal(RefusalCode):
@@ -99,7 +102,7 @@ class OneRollRules:
         self.outcome_names = outcomes.names
         self.outcome_weights = outcomes.weights
         self.kind_names = {kind: family.name for kind, family in families.items()}
-        self._roll = outcomes.roll
+        self._roll = outcomes.roll or partial(draw_outcome, weights=outcomes.weights)
         self._families = families
         self._lines = {
             BetKey(kind, number): line
@@ -115,6 +118,10 @@ class OneRollRules:
         }
         self.shooter_bet = next(iter(self._lines.values())).name
         self._keys = {line.name: key for key, line in self._lines.items()}
+        self._keys_in_any_order = {_sorted_words(n.split()): key for n, key in self._keys.items()}
+        self._syntax_by_command = {
+            name.partition(" ")[0]: families[key.kind].syntax for name, key in self._keys.items()
+        }
         self._exposures = {key: _exposure_of(line) for key, line in self._lines.items()}
         self._prizes = {key: max(0, *row.per_unit) for key, row in self._exposures.items()}
 
@@ -258,10 +265,7 @@ class OneRollRules:
 
         The bet's numbers may be in any order, and the amount must be last.
         """
-        syntax_by_command = {
-            family.syntax.split()[0]: family.syntax for family in self._families.values()
-        }
-        command = tokens[0] if tokens else ""
+        command, syntax_by_command = tokens[0] if tokens else "", self._syntax_by_command
         if command not in syntax_by_command:
             return f"{command!r} is not a bet"
         if len(tokens) == 1:
@@ -269,7 +273,8 @@ class OneRollRules:
         chips = parse_amount(tokens[-1])
         if chips is None:
             return f"{invalid_amount_message(tokens[-1])}: type `{syntax_by_command[command]}`"
-        key = self._keys.get(" ".join((command, *sorted(tokens[1:-1]))))
+        words = tokens[:-1]
+        key = self._keys.get(" ".join(words)) or self._keys_in_any_order.get(_sorted_words(words))
         if key is None:
             return f"{' '.join(tokens)!r} is not a bet: type `{syntax_by_command[command]}`"
         return [(key, chips)]
@@ -296,6 +301,10 @@ class OneRollRules:
     def visible_board(self, board: Board, keys: Sequence[BetKey]) -> Board:
         """Return the game state unchanged, because it is always empty in a one-roll game."""
         return board
+
+
+def _sorted_words(words: Sequence[str]) -> tuple[str, ...]:
+    return *words[:1], *sorted(words[1:])
 
 
 def _exposure_of(line: PayLine) -> Exposure:

@@ -34,8 +34,8 @@ REBUYS_MAX = 1_000
 """Upper bound of `GameParams.rebuys_max`. It is far more than one game needs."""
 SESSIONS_MAX = 1_024
 """Upper bound of `GameParams.max_sessions`. A session number in an operation has ten bits."""
-RULES_BYTES_MAX = 2_048
-"""Size limit of the encoded house options."""
+RULES_BYTES_MAX = 10_240
+"""Size limit of the encoded game choice. It fits in a descriptor beside the longest `barred`."""
 BASIS = 10_000
 """The number of basis points in 100%."""
 RESERVE_BP_MAX = 100 * BASIS

@@ -1,34 +1,30 @@
-"""Registry of the available games, keyed by the game number used on the wire.
+"""The games that this program can play: the built-in ones, and those of installed packages.
 
 A table plays one game, possibly in several sessions at once. `GameParams.rules` selects the game
 and its house options. It is empty for the first game with default options, and an encoded
-`GameChoice` otherwise. Shared code reaches what only one game has, such as matches, through here.
+`GameChoice` otherwise. Shared code reaches what only one game has through that game's `Game`.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from typing import Annotated, TypeAlias
 
 import msgspec
 
 from consensus.encoding import DecodeError, Record, decode_as, encode
-from node.game.craps.bets import TOTALS as TOTALS
-from node.game.craps.board import POINT
-from node.game.craps.dice import SUMS as SUMS
-from node.game.craps.match import (
-    MATCH_OPTIONS,
-    rules_in_hand as rules_in_hand,
-    stake_in_hand as stake_in_hand,
-)
-from node.game.craps.option_format import OPTION_FORMATS as CRAPS_FORMATS
-from node.game.craps.outlook import outlook as outlook
-from node.game.craps.params import MULTIPLE_MAX, MULTIPLE_SCALE, CrapsParams
-from node.game.craps.rules import GAME_NAME as CRAPS_NAME, load_rules as load_craps
+from node.game.craps.game import GAME as CRAPS_GAME
+from node.game.craps.match import session_rules, validate_last_stake
+from node.game.definition import PACKAGED, Game as Game
+from node.game.manifest import Manifest, ManifestError, decode_manifest, outcome_index
 from node.game.odds import validate_house_edge
-from node.game.options import OptionFormat, StakeLimits, parse_options, rule_help
+from node.game.options import StakeLimits, parse_options
+from node.game.packaged import encode_manifest, installed_game, installed_rules, package_problem
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, GameParams, decode_params
-from node.game.rules import Board, GameRules
-from node.game.sicbo.params import SicboParams
-from node.game.sicbo.rules import GAME_NAME as SICBO_NAME, load_rules as load_sicbo
+from node.game.presentation import Presentation
+from node.game.rules import GameRules
+from node.game.sicbo.game import GAME as SICBO_GAME
+from node.game.versions import PACKAGED_GAMES_RULES
+from node.game_packages import GAMES_GROUP, offers_in
 from node.texts import Text, Wording, as_clause
 
 OnProgress: TypeAlias = Callable[[Wording], None]
@@ -36,95 +32,24 @@ OnProgress: TypeAlias = Callable[[Wording], None]
 
 CHECKING_EDGES = Text("progress_edges")
 
-ODDS_MULTIPLE_MAX = MULTIPLE_MAX // MULTIPLE_SCALE
-"""The highest limit on odds that a table can have, in flat bets."""
-
-CRAPS = 1
-SICBO = 2
-
-
-class Game(msgspec.Struct, frozen=True):
-    """What BitCraps must know about a game before a table has chosen its house options.
-
-    Attributes:
-        number: Identifies the game on the wire, from 1 to 255. Never reuse one.
-        name: The `GameRules.name` of its rules.
-        options: The record of its house options.
-        load: Builds rules from encoded options (empty for the defaults), or returns an error.
-        title: The name in the player's language. The default is `name`.
-        presets: The `Preset.rules` of each choice in the New table form, by id. The default is one
-            choice with the standard rules, whose id is `name`.
-        formats: The text formats of the options that are not simple numbers, by option name.
-        other_limits: The options that only limit stakes, but are not of type `StakeLimits`.
-        load_version: Like `load`, for a table's rules version. A game needs it only if its rules
-            differ between versions.
-    """
-
-    number: int
-    name: str
-    options: type[Record]
-    load: Callable[[bytes], GameRules | str]
-    title: Wording = ""
-    presets: Mapping[str, Mapping[str, str]] = {}
-    formats: Mapping[str, OptionFormat] = {}
-    other_limits: tuple[str, ...] = ()
-    load_version: Callable[[bytes, int], GameRules | str] | None = None
-
-
-def index_games(*games: Game) -> Mapping[int, Game]:
-    """Return `games` by number, after asserting what shared code expects of each."""
-    by_number: dict[int, Game] = {}
-    for game in games:
-        for other in by_number.values():
-            assert game.number != other.number, f"{game.name} needs a number of its own"
-            assert game.name != other.name, f"game {game.number} needs a name of its own"
-        defaults, explained = msgspec.structs.asdict(game.options()), rule_help(game.options)
-        has_limits = any(isinstance(value, StakeLimits) for value in defaults.values())
-        assert has_limits, f"{game.name} needs an option of the type StakeLimits"
-        assert "allow_unsound" in defaults, f"{game.name} needs the option allow_unsound"
-        for name in defaults:
-            option = f"the option {name} of {game.name}"
-            assert name in explained, f"{option} needs a RuleHelp annotation"
-            assert name not in GameParams.__struct_fields__, f"{option} has a table rule's name"
-        by_number[game.number] = game
-    return by_number
-
-
-GAMES = index_games(
-    Game(
-        CRAPS,
-        CRAPS_NAME,
-        CrapsParams,
-        load_craps,
-        title=Text("terms_craps"),
-        presets={
-            "match": {"hands": "5"},
-            "casino": {"closed": "unusual"},
-            "friendly": {"odds": "10x", "field_12": "3", "closed": "unusual"},
-            "crapless": {"crapless": "1", "closed": "unusual"},
-        },
-        formats=CRAPS_FORMATS,
-        other_limits=("odds", "odds_round_up", "prize_max", "closed"),
-        load_version=load_craps,
-    ),
-    Game(SICBO, SICBO_NAME, SicboParams, load_sicbo, title=Text("terms_sicbo")),
-)
-NUMBERS: Mapping[str, int] = {game.name: game.number for game in GAMES.values()}
-"""The number of each game, by the game's name."""
-DEFAULT_GAME = GAMES[CRAPS].name
-
-
-def game_named(name: str) -> Game:
-    """Return the game with this name, which must be in `NUMBERS`."""
-    return GAMES[NUMBERS[name]]
+CRAPS = CRAPS_GAME.number
+SICBO = SICBO_GAME.number
+GAMES: Mapping[int, Game] = {CRAPS: CRAPS_GAME, SICBO: SICBO_GAME}
+"""The built-in games, by number."""
+BUILT_IN: Mapping[str, Game] = {game.name: game for game in GAMES.values()}
+DEFAULT_GAME = CRAPS_GAME.name
 
 
 class Preset(msgspec.Struct, frozen=True):
-    """A game with a set of rules. `rules` has the values that differ from the default."""
+    """A game with a set of rules. `rules` has the values that differ from the default.
+
+    `title` is empty if the page's catalog has a label for `id`.
+    """
 
     id: str
     game: str
     rules: Mapping[str, str]
+    title: Wording = ""
 
 
 PRESETS = tuple(
@@ -132,69 +57,94 @@ PRESETS = tuple(
     for game in GAMES.values()
     for preset_id, rules in (game.presets or {game.name: {}}).items()
 )
-"""The choices in the app's New table form. The page's catalog has their labels, by id."""
+"""The built-in choices in the app's New table form."""
+_TAKEN_NAMES = (*BUILT_IN, *(preset.id for preset in PRESETS))
 
 
-def variant_of(rules: GameRules) -> str:
-    """Return the name of a game, or "crapless" for that variant of craps."""
-    options = rules.options
-    return "crapless" if isinstance(options, CrapsParams) and options.crapless else rules.name
+def _packaged_game(name: str) -> Game | str:
+    if name in _TAKEN_NAMES:
+        return package_problem(name, "a built-in game or preset has that name")
+    return installed_game(name)
+
+
+def _packaged_games() -> Iterator[Game | str]:
+    return map(_packaged_game, offers_in(GAMES_GROUP))
+
+
+def all_games() -> tuple[Game, ...]:
+    """Return the built-in games, and then the installed ones that can be used."""
+    return *GAMES.values(), *(game for game in _packaged_games() if isinstance(game, Game))
+
+
+def package_problems() -> tuple[str, ...]:
+    """Return one line for each installed game that cannot be used."""
+    return tuple(problem for problem in _packaged_games() if isinstance(problem, str))
+
+
+def all_presets() -> tuple[Preset, ...]:
+    """Return `PRESETS`, and then one with the standard rules of each installed game."""
+    installed = (game for game in all_games() if game.number == PACKAGED)
+    return *PRESETS, *(Preset(g.name, g.name, {}, g.title or g.name) for g in installed)
+
+
+def find_game(name: str) -> Game | str:
+    """Return the game with this name, or an error message."""
+    if name in BUILT_IN:
+        return BUILT_IN[name]
+    if name in offers_in(GAMES_GROUP):
+        return _packaged_game(name)
+    return f"unknown game {name[:40]!r}; choose from {', '.join(g.name for g in all_games())}"
+
+
+def game_named(name: str) -> Game:
+    """Return the game with this name, which must be usable."""
+    game = find_game(name)
+    assert isinstance(game, Game), game
+    return game
+
+
+def presentation_of(name: str) -> Presentation:
+    """Return what the screens show of a game. One that this program lacks gets the defaults."""
+    game = find_game(name)
+    return game.presentation if isinstance(game, Game) else Presentation()
 
 
 def game_title(rules: GameRules) -> Wording:
     """Return the name of a game or of its variant, in English if the catalog has none."""
-    if variant_of(rules) == "crapless":
-        return Text("terms_crapless")
-    return game_named(rules.name).title or rules.name
+    game = game_named(rules.name)
+    return game.presentation.variant_title(rules) or game.title or game.name
 
 
-def is_point_made(board: Board, dice: Sequence[int]) -> bool:
-    """Return True if `dice` add up to the point on a craps `board`. False for other games."""
-    return bool(board) and board[POINT] == sum(dice)
-
-
-def side_of(bet_name: str) -> int:
-    """Return 1 for a match's bets with the shooter, -1 for those against, and 0 for any other."""
-    word, _, number = bet_name.partition(" ")
-    sides = {"buy": 1, "lay": -1} if number else {"pass": 1, "dont": -1}
-    return sides.get(word, 0)
-
-
-def session_rules(params: GameParams, rules: GameRules) -> GameRules:
-    """Return the rules that settle bets at a table with `rules`. A match's hands all pay alike."""
-    return rules_in_hand(rules, 1) if params.hands and rules.name == CRAPS_NAME else rules
-
-
-def is_in_effect(params: GameParams, option: str) -> bool:
-    """Return False if `option` is a house option that the table ignores, as a match does."""
-    is_ignored = option in CrapsParams.__struct_fields__ and option not in MATCH_OPTIONS
-    return not (params.hands and is_ignored) or option == "allow_unsound"
-
-
-def odds_terms(rules: GameRules) -> tuple[Text, ...]:
-    """Return a label for a table's limit on odds, if its game has one."""
-    if not isinstance(rules.options, CrapsParams):
-        return ()
-    return (Text("terms_odds", {"odds": CRAPS_FORMATS["odds"].show(rules.options.odds)}),)
-
-
-def deciding_totals(board: Board) -> tuple[int, ...]:
-    """Return the totals that decide the point of a craps board, lowest first; () without one."""
-    return tuple(sorted((board[POINT], 7))) if board[POINT] else ()
+def outcome_name(rules: GameRules, dice: Sequence[int]) -> str:
+    """Return the name of a roll's outcome, or "" for a built-in game, whose dice say it all."""
+    if rules.name in BUILT_IN or not dice:
+        return ""
+    return rules.outcome_names[outcome_index(rules, dice)]
 
 
 class GameChoice(Record, frozen=True):
-    """A table's game number and its encoded house options (empty for the defaults)."""
+    """A table's game number and its encoded house options (empty for the defaults).
+
+    With the number `PACKAGED`, `options` is a `Manifest`.
+    """
 
     game: Annotated[int, msgspec.Meta(ge=1, le=255)]
     options: bytes = b""
 
 
 def encode_choice(game: int, options: Record | None = None) -> bytes:
-    """Encode a game and its house options as the value of `GameParams.rules`."""
+    """Encode a built-in game and its house options as the value of `GameParams.rules`."""
     is_default = options is None or options == type(options)()
     choice = GameChoice(game, b"" if is_default else encode(options))
     return b"" if choice == GameChoice(CRAPS) else encode(choice)
+
+
+def choice_for(game: Game, options: Record) -> bytes | str:
+    """Return the value of `GameParams.rules` for any game, or an error message."""
+    if game.number != PACKAGED:
+        return encode_choice(game.number, options)
+    manifest = encode_manifest(game, options)
+    return manifest if isinstance(manifest, str) else encode(GameChoice(PACKAGED, manifest))
 
 
 def decode_choice(rules: bytes, games: Mapping[int, Game] = GAMES) -> GameChoice | str:
@@ -206,11 +156,41 @@ def decode_choice(rules: bytes, games: Mapping[int, Game] = GAMES) -> GameChoice
         choice = decode_as(rules, GameChoice)
     except DecodeError as error:
         return f"invalid game choice: {error}"
+    if choice.game == PACKAGED:
+        try:
+            name = decode_manifest(choice.options).name
+        except ManifestError as error:
+            return f"invalid game choice: {error}"
+        return "invalid game choice: a built-in name" if name in _TAKEN_NAMES else choice
     if choice.game not in games:
         return f"this version does not support game number {choice.game}"
     if choice == GameChoice(default_game):
         return "non-canonical game choice: the default game must be encoded as empty bytes"
     return choice
+
+
+@lru_cache(maxsize=32)
+def manifest_in(rules: bytes) -> Manifest | None:
+    """Return the manifest in `GameParams.rules`, or None for a built-in or invalid choice."""
+    choice = decode_choice(rules)
+    if isinstance(choice, str) or choice.game != PACKAGED:
+        return None
+    return decode_manifest(choice.options)
+
+
+def missing_package(rules: bytes) -> Text | None:
+    """Return what the player must install for the game in `GameParams.rules`, or None."""
+    manifest = manifest_in(rules)
+    found = None if manifest is None else installed_rules(manifest)
+    return found if isinstance(found, Text) else None
+
+
+def missing_package_in(params: bytes) -> Text | None:
+    """Like `missing_package`, for encoded `GameParams`. None also if they are malformed."""
+    try:
+        return missing_package(decode_params(params).rules)
+    except DecodeError:
+        return None
 
 
 def load_games(
@@ -220,6 +200,11 @@ def load_games(
     choice = decode_choice(params.rules, games)
     if isinstance(choice, str):
         return choice
+    if choice.game == PACKAGED:
+        if params.rules_version < PACKAGED_GAMES_RULES:
+            return f"rules version {params.rules_version} has only the built-in games"
+        found = installed_rules(decode_manifest(choice.options))
+        return as_clause(found) if isinstance(found, Text) else {PACKAGED: found}
     game = games[choice.game]
     if game.load_version is None:
         game_rules = game.load(choice.options)
@@ -243,11 +228,6 @@ def rules_of_table(params: GameParams) -> GameRules | str:
     """Load the rules of a table's game under its rules version, or return an error message."""
     loaded = load_games(params)
     return loaded if isinstance(loaded, str) else next(iter(loaded.values()))
-
-
-def named_options(game: int, overrides: Mapping[str, object]) -> Record | str:
-    """Build a game's options from values by name and defaults, or return an error message."""
-    return parse_options(GAMES[game].options, GAMES[game].name, overrides)
 
 
 def validate_params(params: GameParams, players: int) -> str | None:
@@ -276,7 +256,7 @@ def _validate_match(params: GameParams) -> str | None:
         return f"{problem} has one set of dice, not {params.max_sessions}: set max_sessions to 1"
     if isinstance(rules, str):
         return rules
-    if rules.name != CRAPS_NAME:
+    if rules.name != CRAPS_GAME.name:
         return f"{problem} needs a shooter: play craps, or set it to 0"
     if too_high := validate_last_stake(params, rules):
         return as_clause(too_high)
@@ -294,14 +274,6 @@ def validate_offered_params(data: bytes, on_progress: OnProgress = lambda _: Non
         return f"they cannot be decoded: {error}"
     rules = rules_of_table(params)
     return rules if isinstance(rules, str) else validate_edges(params, rules, on_progress)
-
-
-def validate_last_stake(params: GameParams, rules: GameRules) -> Text | None:
-    """Return an error message if the table is a match whose last stake is above the buy-in."""
-    is_match = params.hands and rules.name == CRAPS_NAME
-    if is_match and (stake := stake_in_hand(rules, params.hands)) > params.buy_in:
-        return Text("invalid_stake", {"stake": stake, "limit": params.buy_in})
-    return None
 
 
 def validate_edges(params: GameParams, rules: GameRules, on_progress: OnProgress) -> str | None:
@@ -340,7 +312,7 @@ def _options_of(preset: Preset) -> Record:
         for name, text in preset.rules.items()
         if name in game.options.__struct_fields__
     }
-    options = named_options(game.number, values)
+    options = parse_options(game.options, game.name, values)
     assert not isinstance(options, str), options
     return options
 

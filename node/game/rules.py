@@ -212,7 +212,7 @@ class CatalogEntry(NamedTuple):
 
 
 class GameRules(Hashable, Protocol):
-    """The rules of one dice game under one set of house options.
+    """The rules of one game under one set of house options.
 
     An outcome is an index into `outcome_names`.
     """
@@ -249,7 +249,7 @@ class GameRules(Hashable, Protocol):
 
     @property
     def outcome_weights(self) -> tuple[int, ...]:
-        """The number of equally likely dice combinations that produce each outcome."""
+        """The relative probability of each outcome, such as its number of dice combinations."""
         ...
 
     @property
@@ -288,7 +288,8 @@ class GameRules(Hashable, Protocol):
         """Derive the outcome index and the dice from a 32-byte seed.
 
         The dice must be those of `node.game.dice.roll_dice` with the tag `NAME/dice`, and always
-        equally many, because a page recomputes them to verify a roll (PROTOCOL 11.6).
+        equally many, because a page recomputes them to verify a roll (PROTOCOL 11.6). A game
+        without dice returns the result of `node.game.dice.draw_outcome`.
         """
         ...
 

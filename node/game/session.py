@@ -26,11 +26,11 @@ from msgspec.structs import asdict, replace
 
 from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import INT_MAX, Bytes32, DecodeError, Record, Uint, decode_as, encode_values
+from node.game.craps.match import deciding_totals, session_rules
 from node.game.options import Bit
 from node.game.packed_vector import max_entry, unpack
 from node.game.params import PLAYERS_MAX, GameParams
 from node.game.receipts import ReceiptCode
-from node.game.registry import deciding_totals, session_rules
 from node.game.rules import NO_BET, Bet, BetKey, Board, GameRules, Refusal
 from node.game.seat import Seat, parse_seat
 from node.game.seat_sets import NOBODY, SeatSet, SeatSets, ascending, first_from, without

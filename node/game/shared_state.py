@@ -16,19 +16,12 @@ from msgspec.structs import astuple, replace
 
 from consensus.crypto.merkle import MerkleTree
 from consensus.encoding import DecodeError, Digest, Uint, decode_as, encode_values
+from node.game.craps.match import deciding_totals, rules_in_hand, stake_in_hand
 from node.game.game_clock import CLOCK_STEP_MS_MAX, CLOCK_TICK_MS, GameClock
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, Chips, GameParams
 from node.game.pause import HEARTBEAT_MS, HEARTBEATS_MAX, Pause
 from node.game.players import Account, parse_account
-from node.game.registry import (
-    GAMES,
-    Game,
-    deciding_totals,
-    load_games,
-    rules_in_hand,
-    stake_in_hand,
-    validate_params,
-)
+from node.game.registry import GAMES, Game, load_games, validate_params
 from node.game.rules import GameRules, Refusal
 from node.game.seat_sets import NOBODY
 from node.game.session import (
@@ -97,6 +90,11 @@ class SharedState(msgspec.Struct, eq=False):
         clone.failures, clone._operation_counts = [], {}
         clone._touched_accounts, clone._touched_sessions = {}, {}
         return clone
+
+    @property
+    def game_name(self) -> str:
+        """The name of the table's game."""
+        return next(iter(self._games.values())).name
 
     @property
     def bank(self) -> int:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from consensus.encoding import Record
 from node.game import operations as op
+from node.game.craps.match import session_rules
 from node.game.params import CHIPS_MAX, REBUYS_MAX
 from node.game.pause import HEARTBEAT_LATE_MS_MAX, HEARTBEAT_MS, TICK_LATE_MS_MAX
 from node.game.players import Account
@@ -26,7 +27,6 @@ from node.game.receipts import (
     ReturnedBet,
     RollResult,
 )
-from node.game.registry import session_rules
 from node.game.rules import NO_BET, Bet, BetKey, derive_roll, intern_key, ordinal
 from node.game.seat import Seat
 from node.game.seat_sets import NOBODY, ascending

@@ -49,7 +49,7 @@ from node.group.open_group import OpenGroup, Role
 from node.group.presence import Terms
 from node.group.presence_sender import PresenceSender
 from node.group.roster import Entry
-from node.group.rules_check import RulesCheck
+from node.group.rules_check import RulesCheck, missing_next_game
 from node.group.seat_request import SeatRequest
 from node.group.signature_store import SignatureStore
 from node.group.stored_tables import make_current, store_admitted, store_new_table
@@ -239,6 +239,8 @@ class Driver:
         now, copied = self.situation, group.peers.check_copies()
         if self._runtime is not None:
             self._runtime.is_suspended = now.is_suspended
+            known = (each for key, each in group.peers.presences().items() if group.knows(key))
+            group.notices.warn_about("missing game", missing_next_game(known))
         self._role.show(now)
         self._sender.send(now, answers, copied)
         group.copy_warnings.update(

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from node.clock import monotonic_ms
 from node.errors import ErrorCode, OperatorError
+from node.game.registry import manifest_in
 from node.game.versions import NEWEST_RULES
 from node.group.admission.credentials import PhoneRequest
 from node.group.admission.policy import AdmissionFacts, Held, PhoneVerdict, verified_applicant
@@ -16,7 +17,7 @@ from node.group.admission.request_queue import Standing
 from node.group.next_table.facts import member_with
 from node.group.open_group import OpenGroup, Role
 from node.group.peers import Peer
-from node.group.presence import Answer, Computer, Presence, SignedRequest
+from node.group.presence import Answer, Computer, Presence, SignedRequest, game_digest
 from node.group.roster import Entry
 from node.network.address_book import AddressEntry
 from node.network.interfaces import address_group, is_address_group
@@ -283,6 +284,10 @@ class JoinRequestHandler:
         is_new = member_with(facts.membership, link.peer) is None
         if is_new and facts.params.rules_version != NEWEST_RULES and not facts.membership.has_ended:
             return refusal_answer(Text("join_older_game"))  # It would not take its seat.
+        choice = facts.params.rules
+        needs_package = is_new and not facts.membership.has_ended and manifest_in(choice)
+        if needs_package and presence.has_game != game_digest(choice):
+            return Answer(game=choice)
         signed = SignedRequest(envelope, int(is_invited))
         source = address_group(link.remote.rpartition(":")[0].strip("[]"))
         answer = self._admission.receive(facts, signed, source, monotonic_ms(), LINGER_MS)

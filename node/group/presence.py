@@ -21,7 +21,15 @@ from consensus.encoding import (
     encode,
 )
 from node.game.options import Bit
-from node.game.params import BARRED_MAX, GUESTS_MAX, PEOPLE_MAX, PLAYERS_MAX, BarredId, Chips
+from node.game.params import (
+    BARRED_MAX,
+    GUESTS_MAX,
+    PEOPLE_MAX,
+    PLAYERS_MAX,
+    RULES_BYTES_MAX,
+    BarredId,
+    Chips,
+)
 from node.group.roster import REMOVED_MAX, Entry
 from node.network.address_book import AddressEntry
 from node.network.frames import ServiceFrame
@@ -166,6 +174,9 @@ class Answer(Record, frozen=True):
     applicant to read. `members` lists the table's members in slot order, and is sent only once the
     applicant is a member. With `code` and its values `name` and `count`, the applicant can show the
     refusal in its player's language. Without a refusal, `code` can say why the applicant waits.
+
+    `game` is the table's choice of a game from a package. The request is then ignored until the
+    applicant confirms with `Presence.has_game` that it can play that game.
     """
 
     approvals: Uint = 0
@@ -175,6 +186,7 @@ class Answer(Record, frozen=True):
     code: Annotated[str, Meta(max_length=REFUSAL_CHARS_MAX)] = ""
     name: Annotated[tuple[Text, ...], _OPTIONAL] = ()
     count: Uint = 0
+    game: Annotated[bytes, Meta(max_length=RULES_BYTES_MAX)] = b""
 
 
 class Fetch(Record, frozen=True):
@@ -297,6 +309,7 @@ class Presence(Record, frozen=True):
         at_results: If the game of `table` is over and the recipient is on the sender's roster, the
             names of the sender and of the computers that are linked to it there.
         awaits: The id of another game's finished table whose next game the node could found.
+        has_game: With its own request, the `game_digest` of an `Answer.game` that the sender has.
     """
 
     sender: Computer
@@ -327,6 +340,12 @@ class Presence(Record, frozen=True):
     has_admitted: Bit = 0
     at_results: Annotated[tuple[Text, ...], _PER_FOUNDER] = ()
     awaits: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
+    has_game: Annotated[bytes, Meta(max_length=DIGEST_BYTES)] = b""
+
+
+def game_digest(choice: bytes) -> bytes:
+    """Return the value of `Presence.has_game` for the value of `GameParams.rules`."""
+    return digest("game", choice)
 
 
 def presence_frame(presence: Presence) -> bytes:

@@ -5,8 +5,20 @@ from collections.abc import Callable, Iterable
 import trio
 
 from node.errors import OperatorError
-from node.game.registry import validate_offered_params
-from node.texts import Wording
+from node.game.registry import missing_package_in, validate_offered_params
+from node.group.presence import Presence
+from node.texts import Text, Wording
+
+
+def missing_next_game(presences: Iterable[Presence]) -> Wording:
+    """Return a warning if a peer proposes a game whose package this node lacks, or else ""."""
+    for presence in presences:
+        proposed = [each.terms for each in presence.consent]
+        for terms in (*proposed, *(lobby.terms for lobby in presence.hosted)):
+            if missing := missing_package_in(terms.params):
+                name = presence.sender.member.nickname
+                return Text("game_proposed", {"name": name, "problem": missing})
+    return ""
 
 
 class RulesCheck:
@@ -38,6 +50,8 @@ class RulesCheck:
             self.progress = text
             self._on_progress()
 
+        if missing := missing_package_in(params):
+            raise OperatorError(missing)
         async with self._checking:
             if params not in self.sound:
                 if problem := await trio.to_thread.run_sync(

@@ -6,14 +6,14 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import verify
 from node.errors import OperatorError
-from node.game.registry import validate_params
+from node.game.registry import missing_package, validate_params
 from node.game.versions import NEWEST_RULES
 from node.group.admission.refusals import refusal_text
 from node.group.next_table.commands import TakeSeat
 from node.group.next_table.downloads import Downloads
 from node.group.next_table.facts import PeerLink
 from node.group.open_group import OpenGroup
-from node.group.presence import Presence, SignedRequest
+from node.group.presence import Presence, SignedRequest, game_digest
 from node.group.rules_check import RulesCheck
 from node.group.stored_tables import validate_member_list
 from node.proofs.certified_state import FalseStateError
@@ -39,21 +39,24 @@ class SeatRequest:
         """Start without a secret."""
         self.secret = b""
         self._group, self._rules_check = group, rules_check
-        self._downloads = Downloads()
+        self._downloads, self._has_game = Downloads(), b""
 
     def add_to(self, presence: Presence, link: PeerLink) -> Presence:
         """Return this node's presence for the inviter on `link`, with the signed request."""
         signed_for = lobby_id_of(self._group.id) if link.chain_id == NO_CHAIN else link.chain_id
         envelope = sign_join(self._group.player.keys, signed_for, Join(presence.sender.member))
+        for answer in link.presence.answer if link.presence else ():
+            if answer.game and not missing_package(answer.game):
+                self._has_game = game_digest(answer.game)
         return replace(
             presence, requests=(SignedRequest(envelope),), secret=self.secret,
-            fetch=self._downloads.request(link.identity),
+            fetch=self._downloads.request(link.identity), has_game=self._has_game,
         )  # fmt: skip
 
     def admission_by(self, inviter: bytes) -> Presence | None:
         """Return the presence of `inviter` if it says that its table has admitted this node.
 
-        Raises `OperatorError` if it refuses.
+        Raises `OperatorError` if it refuses, or if this node lacks its game.
         """
         presence = self._group.peers.presences().get(inviter)
         if presence is None or not presence.answer:
@@ -61,6 +64,8 @@ class SeatRequest:
         (answer,) = presence.answer
         if answer.refusal:
             raise OperatorError(refusal_text(answer, presence.sender.member.nickname))
+        if missing := missing_package(answer.game):
+            raise OperatorError(missing)
         return presence if answer.members and presence.table else None
 
     async def check(self, admission: Presence) -> tuple[TakeSeat, Checkpoint | None] | None:

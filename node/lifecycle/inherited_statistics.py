@@ -51,6 +51,7 @@ def inherit_statistics(data_dir: DataDir, table: Table, keys: Keys) -> None:
         log.warning("statistics not inherited reason=%s", error)
         return
     counters = RuntimeCounters(fairness=FairnessMeter.of(rules_of(table)))
+    counters.history.set_game(rules_of(table))
     rolls: list[RollResult] = []
     for origin in reversed(table.descriptor.origins):
         try:

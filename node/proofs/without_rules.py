@@ -16,8 +16,9 @@ from consensus.crypto.signing import Verify
 from consensus.encoding import DecodeError, decode_as, encode
 from consensus.light_client import TrustedEpoch
 from consensus.protocol.effects import RollLogged
+from node.game.manifest import stand_in_for
 from node.game.params import GameParams
-from node.game.registry import GAMES, decode_choice
+from node.game.registry import GAMES, decode_choice, manifest_in
 from node.game.rules import GameRules
 from node.game.session import next_roll_of
 from node.game.versions import NEWEST_RULES
@@ -75,6 +76,7 @@ def dice_rules(descriptor: Descriptor) -> GameRules | None:
     """Return the default rules of a table's game, or None if this program lacks that game.
 
     They may pay differently from the table's own rules, but have the same dice (PROTOCOL 11.6).
+    A game from a package needs only its manifest.
     """
     try:
         game = decode_as(descriptor.params, list[object])[_GAME_FIELD]
@@ -82,6 +84,8 @@ def dice_rules(descriptor: Descriptor) -> GameRules | None:
         return None
     if not isinstance(game, bytes) or isinstance(choice := decode_choice(game), str):
         return None
+    if manifest := manifest_in(game):
+        return stand_in_for(manifest)
     rules = GAMES[choice.game].load(b"")
     return None if isinstance(rules, str) else rules
 

@@ -29,6 +29,7 @@ from consensus.protocol.messages import BlockFlag, Header, block_hash
 from consensus.vss.dealing import DealHeader, HeldShares, verify_plaintext
 from consensus.vss.reveal import RevealPayload
 from node.game.receipts import RollResult
+from node.game.registry import missing_package_in
 from node.game.session import Phase
 from node.proofs.certified_state import certified_state, signed_start
 from node.proofs.replay import MissingError, RefutedError, prove_epochs, read_table_params
@@ -161,6 +162,14 @@ def verify_result(result: Result, verify: Verify) -> ProvedState | str:
         log.exception("verifying a result failed")
         return _BUG
     return proved
+
+
+def lacks_package(evidence: bytes) -> bool:
+    """Return True if evidence is from a game whose package is not installed in that edition."""
+    try:
+        return bool(missing_package_in(decode_as(evidence, ResultEvidence).descriptor.params))
+    except DecodeError:
+        return False
 
 
 def read_evidence(data: bytes, verify: Verify, *, is_trusted: bool = False) -> ProvedState:

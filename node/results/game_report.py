@@ -36,11 +36,15 @@ class Award(msgspec.Struct, frozen=True):
 
 
 class DiceTotal(msgspec.Struct, frozen=True, kw_only=True):
-    """How often a total was rolled, and how often fair dice roll it on average."""
+    """How often a total was rolled, and how often fair dice roll it on average.
+
+    At a game from a package, `total` is the index of an outcome, and `name` is its name.
+    """
 
     total: int
     count: int
     expected: float
+    name: str = ""
 
 
 class GameCharts(msgspec.Struct, frozen=True, kw_only=True):
@@ -262,9 +266,14 @@ def _sole_record(amounts: Sequence[int]) -> tuple[int, int] | None:
 
 def _dice_totals(histories: Sequence[GameHistory]) -> tuple[DiceTotal, ...]:
     dice = max(history.dice for history in histories)
-    ways = Counter(map(sum, product(range(1, SIDES + 1), repeat=dice)))
+    outcomes = max((history.outcomes for history in histories), key=len)
+    names, ways = dict(enumerate(outcomes)), Counter(dict(enumerate(outcomes.values())))
+    ways = ways or Counter(map(sum, product(range(1, SIDES + 1), repeat=dice)))
     counts = sum((Counter(history.totals) for history in histories), Counter[int]())
     expected = {total: counts.total() * ways[total] / ways.total() for total in sorted(ways)}
     return tuple(
-        DiceTotal(total=total, count=counts[total], expected=expected[total]) for total in expected
+        DiceTotal(
+            total=total, count=counts[total], expected=expected[total], name=names.get(total, "")
+        )
+        for total in expected
     )

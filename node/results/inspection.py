@@ -7,6 +7,7 @@ the journal, as a starting node would, instead of trusting stored results.
 from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from functools import lru_cache
+from itertools import accumulate
 
 import msgspec
 from msgspec.structs import replace
@@ -17,6 +18,8 @@ from consensus.protocol.effects import RollLogged
 from consensus.protocol.messages import Header
 from consensus.simplex.chain import parse_block
 from node.errors import ErrorCode, OperatorError
+from node.game.manifest import is_drawn
+from node.game.registry import outcome_name
 from node.game.rules import GameRules
 from node.proofs.lineage import carried_chain, verify_move
 from node.proofs.replay import RefutedError, StoredChain
@@ -41,6 +44,7 @@ from node.storage.table_file import Table, load_table, rules_of
 from node.system import PYTHON_COMMAND
 from node.views.diagnosis import Diagnosis, explain_offline
 from node.views.players import replicated_player
+from node.views.wording import roll_text
 
 RECENT_ROOTS = 32
 """Number of blocks before the latest one whose state roots a `NodeSummary` includes."""
@@ -49,13 +53,19 @@ _PLACEHOLDER_SECRET = bytes(32)
 
 
 class SettledRoll(msgspec.Struct, frozen=True, kw_only=True):
-    """A settled roll from a node's store. The dice can be recomputed from `proof`."""
+    """A settled roll from a node's store. The dice can be recomputed from `proof`.
+
+    `outcome` is the name of the outcome at a game from a package. If that game draws its outcomes,
+    `weights` has their weights.
+    """
 
     session: int
     number: int
     height: int
     dice: tuple[int, ...]
     proof: bytes
+    outcome: str = ""
+    weights: tuple[int, ...] = ()
 
 
 class NodeSummary(msgspec.Struct, frozen=True, kw_only=True):
@@ -177,27 +187,35 @@ def state_root_at(store: Store, height: int) -> str:
 
 
 def _settled_roll(record: RollLogged, rules: GameRules) -> SettledRoll:
+    _, dice = recompute_roll(rules, record)
+    outcome = outcome_name(rules, dice)
     return SettledRoll(
         session=record.session,
         number=record.number,
         height=record.height,
-        dice=recompute_roll(rules, record)[1],
+        dice=dice,
         proof=record.proof,
+        outcome=outcome,
+        weights=rules.outcome_weights if outcome and is_drawn(rules) else (),
     )
 
 
 def verification_command(roll: SettledRoll) -> str:
     """Return a Python one-liner that recomputes the dice of a roll using only SHA-256.
 
-    Bytes of 252 or more are skipped, so that all six faces are equally likely.
+    Bytes of 252 or more are skipped, so that all six faces are equally likely. For a draw, it
+    prints the index of the outcome.
     """
+    result = f"[b % 6 + 1 for b in d if b < 252][:{len(roll.dice)}]"
+    if bounds := [*accumulate(roll.weights)]:
+        result = f"[sum(n <= int.from_bytes(d, 'big') % {bounds[-1]} for n in {bounds})]"
     roll_id = roll.session.to_bytes(8, "big") + roll.number.to_bytes(8, "big")
     return (
         f'{PYTHON_COMMAND} -I -c "from hashlib import sha256 as h; '
         f"p = bytes.fromhex('{roll.proof.hex()}'); "
         r"s = h(b'\x04roll' + p).digest(); "
         rf"d = h(b'\x04dice' + s + bytes.fromhex('{roll_id.hex()}')).digest(); "
-        f'print([b % 6 + 1 for b in d if b < 252][:{len(roll.dice)}])"'
+        f'print({result})"'
     )
 
 
@@ -363,6 +381,6 @@ def _rolls_up_to(summary: NodeSummary, height: int) -> list[SettledRoll]:
 
 
 def _describe_roll(roll: SettledRoll) -> str:
-    dice = " ".join(map(str, roll.dice))
+    dice = roll_text(roll.dice, roll.outcome)
     source = f"block {roll.height}, proof {roll.proof[:4].hex()}…"
     return f"roll {roll.number} of session {roll.session} is {dice} ({source})"

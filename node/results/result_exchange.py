@@ -29,7 +29,7 @@ from node.game.versions import KNOWN_RULES
 from node.network.channel import Channel
 from node.network.frames import ServiceFrame
 from node.network.mesh import Mesh
-from node.results.evidence import merge_result, verify_result
+from node.results.evidence import lacks_package, merge_result, verify_result
 from node.results.result_store import FILE_BYTES_MAX, ResultStore, Source
 from node.results.summary import Result, Status, summary_id
 from transport.link import Link
@@ -227,7 +227,7 @@ class ResultExchange:
         if summary.rules_version not in KNOWN_RULES:
             return not best.is_verified and best.id != offer.id
         if not best.is_verified:
-            return True
+            return best.id != offer.id or not lacks_package(best.result.evidence)
         # Even a result from an earlier block can have the shares that a pending roll lacks.
         return offer.height > summary.height or summary.status == Status.ROLL_PENDING
 
@@ -282,7 +282,7 @@ class ResultExchange:
         summary = result.summary
         if (summary.group, summary.chain_id) != (self._group, chain_id):
             return "it belongs to another group or table"
-        if summary.rules_version not in KNOWN_RULES:
+        if summary.rules_version not in KNOWN_RULES or lacks_package(result.evidence):
             return result, Source.UNVERIFIED
         proved = verify_result(result, verify)
         if isinstance(proved, str):

@@ -88,6 +88,11 @@ class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
         return self.summary is not None and self.summary.status == Status.ENDED
 
     @property
+    def has_other_rules(self) -> bool:
+        """True if this program lacks the table's rules version, so that no package could help."""
+        return type(self.error) is OtherVersionError
+
+    @property
     def has_unsettled_roll(self) -> bool:
         """True if the last roll is unsettled, and settling it may need the dice shares stored here.
 
@@ -96,7 +101,7 @@ class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
         if self.is_left:  # The move has settled the roll, or has carried it along.
             return False
         # No node of this version can settle a roll of another.
-        is_usable = self.has_files and not isinstance(self.error, OtherVersionError)
+        is_usable = self.has_files and not self.has_other_rules
         return is_usable and self.summary is not None and self.summary.status == Status.ROLL_PENDING
 
     @property

@@ -72,6 +72,7 @@ def load_statistics(
         counters.latencies = LatencyHistogram(saved.latencies)
         if saved.fairness is not None and meter.restore(saved.fairness):
             meter_height = height
+    counters.history.set_game(rules)
     for result in replayed:
         counters.history.add(result, members=members)
         if result.height > height:

@@ -13,22 +13,23 @@ import msgspec
 import msgspec.inspect
 
 from node.errors import OperatorError, printable_line
+from node.game.craps.match import is_in_effect, stake_in_hand, validate_last_stake
+from node.game.craps.params import MULTIPLE_MAX, MULTIPLE_SCALE
 from node.game.options import StakeLimits, rule_help
 from node.game.params import GameParams, dice_text, encode_params
 from node.game.parsing import parse_amount
 from node.game.registry import (
-    ODDS_MULTIPLE_MAX,
+    DEFAULT_GAME,
     PRESETS,
     OnProgress,
     Preset,
+    all_presets,
     game_named,
     game_title,
-    is_in_effect,
-    odds_terms,
-    stake_in_hand,
+    package_problems,
+    presentation_of,
     valid_rules,
     validate_edges,
-    validate_last_stake,
     validate_params,
 )
 from node.game.rules import GameRules
@@ -138,7 +139,7 @@ class TableForm(msgspec.Struct, frozen=True):
 
     `rules` maps the id of each preset to the input fields for its rules, apart from the preset, bet
     limits and pace. `internet_notice` names the servers that a table with internet play would use,
-    or says why there are none.
+    or says why there are none. `game_problems` has a line for each installed game that is broken.
     """
 
     defaults: TableRequest
@@ -146,12 +147,15 @@ class TableForm(msgspec.Struct, frozen=True):
     paces: tuple[Pace, ...]
     rules: Mapping[str, tuple[RuleField, ...]]
     internet_notice: Wording = ""
+    game_problems: tuple[str, ...] = ()
 
 
 @cache
 def table_form() -> TableForm:
     """Return the contents of the New table form: its defaults, presets, paces and rule fields."""
-    return TableForm(TableRequest(""), PRESETS, PACES, {p.id: _fields_shown(p) for p in PRESETS})
+    presets = all_presets()
+    fields = {preset.id: _fields_shown(preset) for preset in presets}
+    return TableForm(TableRequest(""), presets, PACES, fields, game_problems=package_problems())
 
 
 def _fields_shown(preset: Preset) -> tuple[RuleField, ...]:
@@ -203,9 +207,8 @@ def request_for(params: GameParams) -> TableRequest:
     def changes(preset: Preset) -> list[tuple[str, str]]:
         return sorted(texts.items() - {**usual, **preset.rules}.items())
 
-    fitting = (
-        p for p in PRESETS if p.game == rules.name and ("hands" in p.rules) == bool(params.hands)
-    )
+    own = (preset for preset in all_presets() if preset.game == rules.name)
+    fitting = (preset for preset in own if ("hands" in preset.rules) == bool(params.hands))
     preset = min(fitting, key=lambda preset: len(changes(preset)))
     pace = min(PACES, key=lambda pace: abs(pace.betting_min_ms - params.betting_min_ms))
     return TableRequest(
@@ -268,10 +271,10 @@ def form_rules(request: TableRequest) -> tuple[Preset, dict[str, str]]:
 
     Raises `OperatorError` if the preset or the pace is unknown.
     """
-    preset = next((preset for preset in PRESETS if preset.id == request.preset), None)
+    preset = next((preset for preset in all_presets() if preset.id == request.preset), None)
     pace = next((pace for pace in PACES if pace.id == request.pace), None)
     if preset is None or pace is None:
-        unknown, known = (request.pace, PACES) if preset else (request.preset, PRESETS)
+        unknown, known = (request.pace, PACES) if preset else (request.preset, all_presets())
         raise OperatorError(f"{unknown[:40]!r} is not one of {', '.join(c.id for c in known)}")
     timers = {
         "betting_min_ms": str(pace.betting_min_ms),
@@ -303,8 +306,9 @@ def _validate_rules(game: str, entered: Mapping[str, str]) -> Text | None:
             "label": field.label,
             "value": printable_line(text[:VALUE_CHARS_MAX]),
         }
-        if field.name == "odds" and isinstance(formats[field.name].read(text), str):
-            return Text("invalid_odds", {**values, "max": ODDS_MULTIPLE_MAX})
+        is_odds = (game, field.name) == (DEFAULT_GAME, "odds")
+        if is_odds and isinstance(formats[field.name].read(text), str):
+            return Text("invalid_odds", {**values, "max": MULTIPLE_MAX // MULTIPLE_SCALE})
         if field.name in bounds:
             (low, high), number = bounds[field.name], parse_amount(text)
             if number is None or not low <= number <= high:
@@ -329,7 +333,7 @@ def _bounds(game: str) -> Mapping[str, tuple[int, int]]:
 def _with_labels(problem: str, game: str) -> str:
     """Rewrite an error about `NAME=VALUE` rules with the labels that the form shows."""
     labels = {field.name: field.english_label for field in _fields(game)}
-    problem = re.sub(r"^(house rules: |options of \w+: |rule )", "", problem)
+    problem = re.sub(r"^(house rules: |options of [\w-]+: |rule )", "", problem)
     problem = problem.replace("allow_unsound=1", f'"{labels["allow_unsound"]}" to Yes')
     return re.sub(r"^\w+(?=:| = | is | has )", lambda m: labels.get(m[0], m[0]), problem)
 
@@ -345,7 +349,7 @@ def table_summary(params: GameParams, rules: GameRules) -> tuple[Wording, ...]:
             terms.append(Text("terms_stakes", {"first": first, "last": last}))
         terms.append(Text("terms_hands", {"count": params.hands}))
     else:
-        terms += odds_terms(rules)
+        terms += presentation_of(rules.name).terms(rules)
         limits = next(iter(stake_limits(rules.options).values()))
         terms.append(Text("terms_bets", {"min": limits.minimum, "max": limits.maximum}))
         terms.append(Text("terms_buy_in", {"chips": params.buy_in}))

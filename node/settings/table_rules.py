@@ -10,20 +10,20 @@ from typing import Any
 
 import msgspec
 
-from consensus.encoding import DecodeError, convert_as
+from consensus.encoding import DecodeError, Record, convert_as
 from node.errors import OperatorError
-from node.game.options import OptionFormat, RuleHelp, StakeLimits, format_field_error, rule_help
+from node.game.craps.match import is_in_effect
+from node.game.options import (
+    OptionFormat,
+    RuleHelp,
+    StakeLimits,
+    format_field_error,
+    parse_options,
+    rule_help,
+)
 from node.game.params import GameParams
 from node.game.parsing import parse_amount
-from node.game.registry import (
-    NUMBERS,
-    encode_choice,
-    game_named,
-    is_in_effect,
-    named_options,
-    rules_of_table,
-    valid_rules,
-)
+from node.game.registry import choice_for, find_game, game_named, rules_of_table, valid_rules
 from node.game.rules import GameRules
 from node.game.session import COUNTDOWN_MS, QUICK_ROLL_MS
 from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, default_bank
@@ -219,16 +219,22 @@ def house_rules(game: str, assignments: Sequence[str], buy_in: int) -> GameRules
     limits = _default_limits(game, buy_in)
     by_name: dict[str, object] = {name: [v.minimum, v.maximum] for name, v in limits.items()}
     by_name |= _parse_rules(game, assignments)
-    number, game_defaults = NUMBERS[game], _default_options(game)
-    options = named_options(
-        number, {name: v for name, v in by_name.items() if name in game_defaults}
-    )
+    game_defaults = _default_options(game)
+    own = {name: value for name, value in by_name.items() if name in game_defaults}
+    options = parse_options(game_named(game).options, game, own)
     if isinstance(options, str):
         raise OperatorError(options)
-    rules = rules_of_table(GameParams(rules=encode_choice(number, options)))
+    rules = rules_of_table(GameParams(rules=_choice(game, options)))
     if isinstance(rules, str):
         raise OperatorError(f"house rules: {rules}")
     return rules
+
+
+def _choice(game: str, options: Record) -> bytes:
+    choice = choice_for(game_named(game), options)
+    if isinstance(choice, str):
+        raise OperatorError(f"house rules: {choice}")
+    return choice
 
 
 def parse_params(
@@ -244,7 +250,7 @@ def parse_params(
     rules = house_rules(game, assignments, buy_in)
     bank = default_bank(buy_in) if bank is None else bank
     by_name = _parse_rules(game, assignments) | {"buy_in": buy_in, "bank": bank}
-    by_name["rules"] = encode_choice(NUMBERS[game], rules.options)
+    by_name["rules"] = _choice(game, rules.options)
     defaults = msgspec.structs.asdict(GameParams())
     values = [by_name.get(name, default) for name, default in defaults.items()]
     try:
@@ -295,10 +301,8 @@ def change_params(params: GameParams, assignments: Sequence[str]) -> GameParams:
     rules = valid_rules(params)
     given = {name: value for name, _, value in (text.partition("=") for text in assignments)}
     game = given.get("game", rules.name)
-    if game not in NUMBERS:
-        raise OperatorError(
-            f"unknown game {game[:VALUE_CHARS_MAX]!r}; choose from {', '.join(NUMBERS)}"
-        )
+    if isinstance(problem := find_game(game), str):
+        raise OperatorError(problem)
     buy_in, bank = (
         _parse_number(name, given.get(name, str(getattr(params, name))))
         for name in ("buy_in", "bank")

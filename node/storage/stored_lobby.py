@@ -11,6 +11,7 @@ from msgspec import Meta
 from consensus.encoding import Record, encode
 from node import system
 from node.errors import DiskError, OperatorError, trying_to
+from node.game.registry import missing_package_in
 from node.game.versions import KNOWN_RULES, NEWEST_RULES
 from node.storage.config import DataDir
 from node.storage.files import is_present, read_choices, write_atomic
@@ -47,12 +48,14 @@ class StoredLobby(Record, frozen=True):
     rules_version: int = NEWEST_RULES
 
     def can_reopen(self, data_dir: DataDir) -> bool:
-        """Return False if its rules version is unknown, or if another table has become current.
+        """Return False if this program lacks its rules, or if another table has become current.
 
         That is the lobby's own table if the node crashed just after it had started the game.
         Raises `DiskError`.
         """
-        return self.rules_version in KNOWN_RULES and self.last_table == last_table_id(data_dir)
+        if self.rules_version not in KNOWN_RULES or missing_package_in(self.params):
+            return False
+        return self.last_table == last_table_id(data_dir)
 
 
 def last_table_id(data_dir: DataDir) -> str:

@@ -5,6 +5,7 @@ descriptor, and the founders' network addresses.
 """
 
 from collections.abc import Sequence
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Annotated
@@ -23,7 +24,7 @@ from consensus.encoding import Bytes32, DecodeError, Digest, Record, decode_as, 
 from consensus.protocol.validators import Validators
 from node.errors import OperatorError
 from node.game.params import GameParams, decode_params
-from node.game.registry import rules_of_table
+from node.game.registry import manifest_in, missing_package, rules_of_table
 from node.game.rules import GameRules
 from node.game.versions import KNOWN_RULES, NEWEST_RULES, release_of
 from node.replica.descriptor_layouts import (
@@ -50,6 +51,7 @@ from node.replica.names import validate_name
 from node.replica.state import Snapshot
 from node.storage.files import read_checksummed, read_record, write_atomic
 from node.storage.keystore import Keys
+from node.texts import Wording
 from transport.base import parse_address
 
 TABLE_BYTES_MAX = 128 << 10
@@ -62,13 +64,22 @@ START_FILE, _START_TAG = "start.bin", "start-file"
 class OtherVersionError(OperatorError):
     """A table file is intact, but was made for another version of the rules."""
 
-    def __init__(self, directory: Path, version: int, advice: str) -> None:
-        """Describe the table in `directory`, which has the rules version `version`."""
-        super().__init__(
-            f"the table in {directory} uses rules version {version}, but this version of "
-            f"BitCraps uses {NEWEST_RULES}: {advice}"
-        )
-        self.version = version
+    def __init__(self, message: Wording, program: str) -> None:
+        """`program` names the software with which the table can be opened."""
+        super().__init__(message)
+        self.program = program
+
+
+class MissingGameError(OtherVersionError):
+    """A table file is intact, but its game's package is not installed in that edition."""
+
+
+def _other_version(directory: Path, version: int, advice: str) -> OtherVersionError:
+    return OtherVersionError(
+        f"the table in {directory} uses rules version {version}, but this version of "
+        f"BitCraps uses {NEWEST_RULES}: {advice}",
+        release_of(version),
+    )
 
 
 class Accept(Record, frozen=True):
@@ -224,18 +235,18 @@ def load_table(path: Path, *, needs_rules: bool = True) -> Table:
     not be executed.
 
     Raises:
-        OtherVersionError: The file has another rules version.
+        OtherVersionError: The file has another rules version, or a game that is not installed.
         OperatorError: The file is missing or corrupted, or has an invalid descriptor or acceptance.
     """
     remedy = "restore it from a backup or from another player's computer, or open a new table"
     data = read_checksummed(path, TABLE_TAG, TABLE_BYTES_MAX, remedy=remedy)
     try:
         if needs_rules and (version := rules_version_in(data, index=1)) not in KNOWN_RULES:
-            raise OtherVersionError(path.parent, version, _advice_to_play(version))
+            raise _other_version(path.parent, version, _advice_to_play(version))
         record = decode_any_rules(data, SignedTable)
     except LayoutError as error:
         advice = f"open it with {release_of(error.version)}"
-        raise OtherVersionError(path.parent, error.version, advice) from None
+        raise _other_version(path.parent, error.version, advice) from None
     except DecodeError as error:
         raise OperatorError(f"{path} is not a table file: {error}") from None
     carried, start_path = _StartFile(b"", b""), path.with_name(START_FILE)
@@ -250,7 +261,16 @@ def load_table(path: Path, *, needs_rules: bool = True) -> Table:
     )
     if error_message := table.validate():
         raise OperatorError(f"{path} contains an invalid table: {error_message}")
+    if needs_rules:
+        _require_package(table)
     return table
+
+
+def _require_package(table: Table) -> None:
+    with suppress(DecodeError):  # `params_of` reports that.
+        choice = decode_params(table.descriptor.params).rules
+        if (manifest := manifest_in(choice)) and (missing := missing_package(choice)):
+            raise MissingGameError(missing, f"{manifest.name} {manifest.version}")
 
 
 def _advice_to_play(version: int) -> str:

@@ -29,7 +29,7 @@ from node.views.crowd import RAIL_PLAYERS, Ranking
 from node.views.diagnosis import pause_text
 from node.views.restored import bets_in_play, replaced_slots
 from node.views.table import BetView, PayoutView, PlayerView, RollView, TableView
-from node.views.wording import as_sentence, fault_tolerance_text, signed
+from node.views.wording import as_sentence, fault_tolerance_text, roll_text, signed
 
 WIDTH = 78
 """Maximum width of the rendered table, in columns."""
@@ -176,6 +176,8 @@ def turn_text(view: TableView) -> str:
         return waiting_text(view.quorum_shortfall, view.offline, view.elsewhere)
     if view.paused and (view.betting or view.session < 0):
         return as_sentence(pause_text(view.paused_by))
+    if view.early_roll is not None and view.early_roll.outcome_name:
+        return f"No more bets: the roll is {view.early_roll.outcome_name}."
     if view.early_roll is not None:
         dice = view.early_roll.dice
         return f"No more bets: the dice show {join_names([*map(str, dice)])}, total {sum(dice)}."
@@ -322,8 +324,8 @@ def render_roll(
 
     If those are a crowd's bets, only the biggest winners and the player `me` are listed.
     """
-    dice = " ".join(map(str, roll.dice))
-    label = f"  {roll.number:>5}  {dice}  = {sum(roll.dice):<2}  "
+    total = "" if roll.outcome_name else f"= {sum(roll.dice):<2}  "
+    label = f"  {roll.number:>5}  {roll_text(roll.dice, roll.outcome_name)}  {total}"
     if roll.failure:
         text = "no roll: the game hit an error, and all bets were returned"
         return _wrap_labeled(label, text, width)

@@ -13,8 +13,7 @@ from typing import Literal, TypeAlias
 
 import msgspec
 
-from node.game.craps.board import POINT
-from node.game.registry import side_of
+from node.game.registry import presentation_of
 from node.views.crowd import RAIL_PLAYERS
 from node.views.restored import bets_in_play, replaced_slots
 from node.views.table import ROLLS_SHOWN, RollView, TableView
@@ -58,7 +57,7 @@ class _Moment:
 
     def __init__(self, view: TableView, rolls_ago: int) -> None:
         end = len(view.recent_rolls) - rolls_ago
-        self.view, self.point = view, view.board[POINT]
+        self.view, self.point = view, presentation_of(view.game).point(view.board)
         self.rolls = view.recent_rolls[:end][1 - ROLLS_SHOWN :]
         self._later = view.recent_rolls[end:]
 
@@ -191,7 +190,7 @@ def _sides(moment: _Moment) -> StickmanCall | None:
     players = moment.view.players
     if len(players) > RAIL_PLAYERS:  # The pages of a crowd get the bets at different times.
         return None
-    replaced = replaced_slots(players)
+    replaced, side_of = replaced_slots(players), presentation_of(moment.view.game).side_of
     in_play = {n: bets_in_play(players, n) for n in range(len(players)) if n not in replaced}
     on_target, on_seven = (
         [n for n, bets in in_play.items() if any(side_of(bet.name) == side for bet in bets)]

@@ -6,7 +6,7 @@ from collections.abc import Sequence
 
 import msgspec
 
-from node.game.registry import side_of
+from node.game.registry import presentation_of
 from node.views.restored import bets_in_play
 from node.views.table import TableView
 
@@ -42,6 +42,7 @@ def totals_of(view: TableView) -> Totals:
     ready = sum(player.ready or player.stays_ready for player in present)
     betting = sum(player.seated and not player.ready for player in present)
     in_play = (bets_in_play(view.players, slot) for slot in slots)
+    side_of = presentation_of(view.game).side_of
     sides = [sum(side_of(bet.name) * bet.stake for bet in bets) for bets in in_play]
     return Totals(
         len(present), ready, dict(chips), betting,

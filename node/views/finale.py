@@ -13,10 +13,12 @@ import msgspec
 
 from node.game.felt import nearest_amount
 from node.game.params import BASIS, CHIPS_MAX
-from node.game.registry import TOTALS, outlook
+from node.game.registry import presentation_of
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.views.table import BetView, PlayerView, TableView
 
+TOTALS = tuple(range(2, 13))
+"""The totals of a match's two dice."""
 WINNERS_NAMED = 3
 BETS_CACHED = 4_096
 """More than the different bets, by kind, number and stake, that a standard last hand allows."""
@@ -245,4 +247,5 @@ def _nets(player: PlayerView, gains: Sequence[_Gains]) -> tuple[int | None, ...]
 @lru_cache(maxsize=BETS_CACHED)
 def _gains(rules: GameRules, board: Board, rake_bp: int, shown: BetView) -> _Gains:
     bets = {BetKey(shown.kind, shown.number): Bet(shown.stake, 0)}
-    return tuple(net.worst for net in outlook(rules, board, bets, rake_bp).values())
+    outlook = presentation_of(rules.name).outlook(rules, board, bets, rake_bp)
+    return tuple(net.worst for net in outlook.values())

@@ -11,7 +11,8 @@ from collections.abc import Sequence
 import msgspec
 
 from node.game.receipts import BlockResult, RollResult
-from node.game.registry import is_point_made
+from node.game.registry import BUILT_IN, DEFAULT_GAME, presentation_of
+from node.game.rules import GameRules
 from node.game.shared_state import SharedState
 from node.replica.membership import Member
 from node.views.restored import earlier_slots
@@ -69,6 +70,9 @@ class GameHistory(msgspec.Struct, kw_only=True):
         gaps: The positions at which this node skipped blocks, such as by state sync.
         hands: For each session index, the session's unique id and the hand in progress there.
         longest: The first hand with the most rolls, finished or not.
+        game: The name of the game.
+        outcomes: For a game from a package, the weight of each outcome by its name. `totals` then
+            counts the rolls by the index of their outcome.
     """
 
     owner: str = ""
@@ -86,6 +90,14 @@ class GameHistory(msgspec.Struct, kw_only=True):
     gaps: list[int] = []
     hands: dict[int, tuple[int, Hand]] = {}
     longest: Hand | None = None
+    game: str = DEFAULT_GAME
+    outcomes: dict[str, int] = {}
+
+    def set_game(self, rules: GameRules) -> None:
+        """Name the table's game, before the first block is added."""
+        self.game = rules.name
+        if rules.name not in BUILT_IN:
+            self.outcomes = dict(zip(rules.outcome_names, rules.outcome_weights, strict=True))
 
     def add(
         self, block: BlockResult, game: SharedState | None = None, members: Sequence[Member] = ()
@@ -130,7 +142,7 @@ class GameHistory(msgspec.Struct, kw_only=True):
         return msgspec.structs.replace(self, **copies)
 
     def _add_roll(self, roll: RollResult, members: Sequence[Member]) -> None:
-        total = sum(roll.dice)
+        total = roll.outcome if self.outcomes else sum(roll.dice)
         self.rolls += 1
         self.dice = len(roll.dice)
         self.totals[total] = self.totals.get(total, 0) + 1
@@ -146,7 +158,8 @@ class GameHistory(msgspec.Struct, kw_only=True):
         holders = roll.shooter[0], *earlier_slots(members, roll.shooter[0])
         if hand is None or serial != roll.serial or hand.shooter not in holders:
             hand = Hand(shooter=roll.shooter[0], start=self.rolls - 1)
-        points = hand.points + is_point_made(roll.board_before, roll.dice)
+        point = presentation_of(self.game).point(roll.board_before)
+        points = hand.points + (0 < point == total)
         hand = msgspec.structs.replace(hand, end=self.rolls, rolls=hand.rolls + 1, points=points)
         if self.longest is None or hand.rolls > self.longest.rolls:
             self.longest = hand

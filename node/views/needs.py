@@ -2,7 +2,7 @@
 
 from functools import lru_cache
 
-from node.game.registry import outlook
+from node.game.registry import presentation_of
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.views.crowd import RAIL_PLAYERS, Ranking
 from node.views.restored import stakes_in_play
@@ -28,4 +28,5 @@ def needs_of(rules: GameRules, view: TableView) -> dict[str, tuple[int, ...]]:
 def _nets(
     rules: GameRules, board: Board, bets: tuple[tuple[BetKey, Bet], ...], rake_bp: int
 ) -> tuple[int, ...]:
-    return tuple(net.worst for net in outlook(rules, board, dict(bets), rake_bp).values())
+    outlook = presentation_of(rules.name).outlook(rules, board, dict(bets), rake_bp)
+    return tuple(net.worst for net in outlook.values())

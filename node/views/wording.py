@@ -47,3 +47,11 @@ def fault_tolerance_text(members: int, tolerated: int, validators: int | None = 
 def as_sentence(clause: str) -> str:
     """Capitalize a clause and end it with a period."""
     return f"{clause[:1].upper()}{clause[1:]}."
+
+
+def roll_text(dice: Sequence[int], outcome_name: str) -> str:
+    """Return a roll as `3 4`, `red 16` or `3 4 (seven)`. Only a package names its outcomes."""
+    faces = " ".join(map(str, dice))
+    if len(dice) == 1 and outcome_name:
+        return outcome_name
+    return f"{faces} ({outcome_name})" if outcome_name else faces

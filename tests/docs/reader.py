@@ -85,7 +85,10 @@ class Reader:
     def start(self, player: str, line: str) -> Terminal:
         """Start a command that keeps running, in a pseudo-terminal if this system has them."""
         arguments, environment = self._prepare(player, line)
-        return self._start(command(*arguments), environment, f"{player}$ {line}")
+        return self._start(self._argv(arguments), environment, f"{player}$ {line}")
+
+    def _argv(self, arguments: list[str]) -> list[str]:
+        return command(*arguments)
 
     def start_script(self, line: str, invite: str = "") -> Terminal:
         """Start a Python script of the reader or of `docs`. `invite` replaces the word INVITE."""

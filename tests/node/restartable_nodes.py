@@ -5,12 +5,11 @@ from pathlib import Path
 import trio
 
 from node.bots.player import Bot
-from node.bots.strategies import STRATEGIES
+from node.bots.strategies import strategies_of
 from node.control.control_socket import ControlClient, open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, TakeDown
 from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
-from node.game.registry import CRAPS
 from node.group.stored_tables import store_new_table
 from node.lifecycle.node import Node
 from node.storage.config import DataDir
@@ -66,7 +65,7 @@ async def fill_blocks(node: RestartableNode, count: int) -> None:
 async def play(node: RestartableNode) -> None:
     """Run a pass-line bot on a node until cancelled."""
     rules = rules_of(node.table)
-    strategy = STRATEGIES[CRAPS]["pass"](rules, 0)
+    strategy = strategies_of("craps")["pass"](rules, 0)
     async with await node.client() as client:
         await Bot(client, strategy, rules, pace_seconds=60, ready_timeout_seconds=60).run(None)
 

@@ -42,7 +42,7 @@ def test_every_kind_of_file_is_read(tmp_path: Path, save: Save) -> None:
     source = f'# coding: utf-8\ndef strategy(table):\n    "{NAME}"\n'
     (file := tmp_path / "mine.py").write_bytes(save(source))
     assert read_scenario_text(str(file)) == read_plugin(file).source == source
-    assert StrategyFile(str(file), lambda _view: 0, pytest.fail).load().__doc__ == NAME
+    assert StrategyFile(str(file), pytest.fail).load().__doc__ == NAME
 
 
 def test_redirected_input_is_read(monkeypatch: pytest.MonkeyPatch, save: Save) -> None:
@@ -85,7 +85,7 @@ def test_other_files_are_refused_with_advice(tmp_path: Path, data: bytes) -> Non
         lambda: read_scenario_text(str(file)),
         lambda: read_plugin(file),
         lambda: read_secret(file),
-        lambda: StrategyFile(str(file), lambda _view: 0, pytest.fail),
+        lambda: StrategyFile(str(file), pytest.fail),
         lambda: read_config(DataDir(tmp_path)),
         lambda: find_folder(tmp_path),
     ):

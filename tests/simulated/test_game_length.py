@@ -6,12 +6,12 @@ import pytest
 
 from consensus.crypto.signing import verify
 from node.bots.bot import next_moves, operations_of
-from node.bots.strategies import STRATEGIES
+from node.bots.strategies import strategies_of
 from node.game.craps.bets import CrapsBet
 from node.game.game_clock import CLOCK_STEP_MS_MAX, MINUTE_MS
 from node.game.operations import PlaceBet, Sit, TakeDown
 from node.game.params import GameParams
-from node.game.registry import CRAPS, valid_rules
+from node.game.registry import valid_rules
 from node.proofs.audit import audit_data_dir
 from node.proofs.verifier import check_bundle
 from node.views.table import build_view
@@ -74,7 +74,7 @@ def test_last_roll_is_a_seven_out() -> None:
 
 def test_bots_play_a_whole_match_that_can_be_audited_and_proved(tmp_path: Path) -> None:
     table, rules = SignedTable(2, params=MATCH), valid_rules(MATCH)
-    strategy, last_bets = STRATEGIES[CRAPS]["pass"](rules, 0), [-1, -1]
+    strategy, last_bets = strategies_of("craps")["pass"](rules, 0), [-1, -1]
     while ended_after(table, 1_000) != {True}:
         assert table.network.now_ms < 10 * MINUTE_MS
         for me, replica in enumerate(table.replicas):

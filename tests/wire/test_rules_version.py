@@ -23,9 +23,10 @@ from msgspec.structs import replace
 
 import node.game
 from consensus.encoding import Record
+from node.game.craps.match import rules_in_hand
 from node.game.craps.params import CrapsParams, VersionedParams
 from node.game.params import GameParams
-from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_in_hand, valid_rules
+from node.game.registry import BUILT_IN, CRAPS, encode_choice, valid_rules
 from node.game.rules import BetKey, CatalogEntry, GameRules
 from node.game.versions import KNOWN_RULES, NEWEST_RULES
 from tests.wire.rules_scripts import play_blocks, play_restores, play_sessions
@@ -33,7 +34,9 @@ from tests.wire.rules_scripts import play_blocks, play_restores, play_sessions
 ROOT = Path(__file__).parents[2]
 GOLDEN = ROOT / "tests/data/wire/rules.json"
 REPLICA_MODULES = ("execution", "genesis", "membership", "names", "state")
-LOCAL_MODULES = re.compile(r"\.(bet_\w+|felt|odds|packed_vector|parsing|versions)$")
+LOCAL_MODULES = re.compile(
+    r"\.(bet_\w+|felt|game|odds|packaged|packed_vector|parsing|presentation|strateg\w+|versions)$"
+)
 """The modules of `node.game` that only display, parse, analyze or compute."""
 NOT_RULES = ("RULES_CACHE_SIZE", "VALUES_CACHED_MAX", "NO_YES", "NO_BET", "GAMES")
 ROLLS = 4
@@ -100,7 +103,7 @@ def behavior(rules: GameRules, entry: CatalogEntry) -> Iterator[object]:
 def behaviors(version: int) -> Iterator[tuple[str, object]]:
     """Yield what the bets, the sessions and the blocks do at a table with this rules version."""
     base = GameParams(version=KNOWN_RULES.index(version) + 1)
-    choices = {name: encode_choice(number) for name, number in NUMBERS.items()}
+    choices = {name: encode_choice(game.number) for name, game in BUILT_IN.items()}
     choices["crapless"] = encode_choice(CRAPS, CrapsParams(crapless=1))
     games = {game: valid_rules(replace(base, rules=choice)) for game, choice in choices.items()}
     games["a match"] = rules_in_hand(games["craps"], 1)

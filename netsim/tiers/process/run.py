@@ -34,12 +34,12 @@ from netsim.tiers.process.proxies import LOOPBACK, Proxies
 from netsim.tiers.registry import Registry
 from netsim.tiers.table_run import TableRun
 from node.app.demo_table import NodeProcess
-from node.bots.strategies import STRATEGIES
+from node.bots.strategies import strategies_of
 from node.control.control_socket import open_control
 from node.control.requests import GetStatus
 from node.errors import OperatorError
 from node.game.params import KB_PER_MINUTE_MAX, GameParams, encode_params
-from node.game.registry import NUMBERS
+from node.game.registry import DEFAULT_GAME
 from node.group.stored_tables import store_new_table
 from node.network.interfaces import reserve_port
 from node.replica.state_sync import SYNC_LAG_BLOCKS
@@ -81,7 +81,7 @@ KEPT_BY_WIPE = (
     "start.bin",
     "node.log",
 )
-BOT_STRATEGIES = tuple(STRATEGIES[next(iter(NUMBERS.values()))])
+BOT_STRATEGIES = tuple(strategies_of(DEFAULT_GAME))
 
 
 @dataclass(slots=True)

@@ -4,6 +4,9 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from node.game.operations import Operation
+from node.game.rules import GameRules
+from node.game.strategy import GameStrategy, Turn
+from node.views.finale import finale_of
 from node.views.table import TableView
 
 Move: TypeAlias = str | Operation
@@ -11,46 +14,36 @@ Move: TypeAlias = str | Operation
 Strategy: TypeAlias = Callable[[TableView], tuple[Move, ...]]
 
 
-def is_up(view: TableView, name: str) -> bool:
-    """Return True if the player has a bet with this name on the layout."""
-    return any(bet.name == name for bet in view.own.bets)
+class OwnStrategy:
+    """Plays one of a game's own strategies for a session, except in a finale that the bot can win.
 
-
-def unless_up(view: TableView, *lines: str) -> tuple[str, ...]:
-    """Return the commands in `lines` for bets that the player does not have on the layout yet.
-
-    Each command is a bet's name followed by an amount of chips.
+    There it makes the bet to win. Once a total puts it first, it bets no more, because the habits
+    of the strategy could lose it that place.
     """
-    return tuple(line for line in lines if not is_up(view, line.rpartition(" ")[0]))
 
-
-class Doubler:
-    """Martingale progression for one bet: doubles the stake after a loss, resets after a win."""
-
-    def __init__(self, bet: str, stake: int, maximum: int) -> None:
-        """Start at `stake`, and return to it when doubling would exceed `maximum`."""
-        self._bet = bet
-        self._base_stake = stake
-        self._maximum = maximum
-        self._stake = stake
+    def __init__(self, strategy: GameStrategy, rules: GameRules, _seed: int) -> None:
+        self._strategy, self._rules = strategy, rules
+        self._memory: dict[str, int] = {}
         self._last_roll = 0
 
     def __call__(self, view: TableView) -> tuple[Move, ...]:
-        """Return the next bet of the betting progression, or no move while the last bet is up.
+        """Return the moves before the next roll."""
+        if view.match and (finale := finale_of(view.current_rules(self._rules), view)):
+            if bet := finale.bet_to_win(view, view.me):
+                return (f"{bet.name} {bet.amount}",)
+            if finale.is_first(view.me, view.match.ending_totals):
+                return ()
+        return tuple(self._strategy(self._turn(view)))
 
-        The stake is first adjusted for the bet's wins and losses since the previous call.
-        """
-        for roll in view.recent_rolls:
-            if roll.number > self._last_roll:
-                for paid in roll.payouts:
-                    if paid.player == view.me and paid.name == self._bet:
-                        self._record_result(paid.chips)
+    def _turn(self, view: TableView) -> Turn:
+        results = [
+            (paid.name, paid.chips)
+            for roll in view.recent_rolls
+            if roll.number > self._last_roll
+            for paid in roll.payouts
+            if paid.player == view.me and not paid.moved_to
+        ]
         self._last_roll = max(self._last_roll, view.rolls)
-        return unless_up(view, f"{self._bet} {self._stake}")
-
-    def _record_result(self, chips: int) -> None:
-        if chips > 0:
-            self._stake = self._base_stake
-        elif chips < 0:
-            doubled = 2 * self._stake
-            self._stake = doubled if doubled <= self._maximum else self._base_stake
+        bets = {bet.name: bet.stake for bet in view.own.bets}
+        board = view.board or self._rules.opening_board()
+        return Turn(board, bool(view.match), bets, results, self._memory)

@@ -15,10 +15,11 @@ from node.game.craps.board import POINT
 from node.game.craps.params import CrapsParams
 from node.game.craps.refusals import CrapsRefusal
 from node.game.craps.resolution import BetEffect, BetVerdict
-from node.game.craps.rules import CrapsRules
+from node.game.craps.rules import GAME_NAME, CrapsRules
 from node.game.options import StakeLimits
-from node.game.params import HANDS_MAX
+from node.game.params import HANDS_MAX, GameParams
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules, Refusal, Settlement
+from node.texts import Text
 
 STAKE_FACTORS = (2, 4, 8, 12, 20, 30, 40, 50, 60, 80)
 """The stake of each hand, in table minimums. docs/design-decisions.md explains the numbers."""
@@ -90,3 +91,27 @@ def rules_in_hand(rules: GameRules, hand: int) -> GameRules:
     points = rules.params.points
     offered = CrapsParams(closed=closed, buy_numbers=points, lay_numbers=points, vig_minimum=0)
     return MatchRules(replace(offered, **kept | raised), rules.params.rules_version)
+
+
+def session_rules(params: GameParams, rules: GameRules) -> GameRules:
+    """Return the rules that settle bets at a table with `rules`. A match's hands all pay alike."""
+    return rules_in_hand(rules, 1) if params.hands and rules.name == GAME_NAME else rules
+
+
+def deciding_totals(board: Board) -> tuple[int, ...]:
+    """Return the totals that decide the point of a craps board, lowest first; () without one."""
+    return tuple(sorted((board[POINT], 7))) if board[POINT] else ()
+
+
+def is_in_effect(params: GameParams, option: str) -> bool:
+    """Return False if `option` is a house option that the table ignores, as a match does."""
+    is_ignored = option in CrapsParams.__struct_fields__ and option not in MATCH_OPTIONS
+    return not (params.hands and is_ignored) or option == "allow_unsound"
+
+
+def validate_last_stake(params: GameParams, rules: GameRules) -> Text | None:
+    """Return an error message if the table is a match whose last stake is above the buy-in."""
+    is_match = params.hands and rules.name == GAME_NAME
+    if is_match and (stake := stake_in_hand(rules, params.hands)) > params.buy_in:
+        return Text("invalid_stake", {"stake": stake, "limit": params.buy_in})
+    return None

@@ -1,21 +1,10 @@
 """What each total of the next roll would win or lose for one seat."""
 
-from typing import NamedTuple
-
 from node.game.craps.dice import SUMS
 from node.game.craps.rules import CrapsRules
+from node.game.presentation import NetRange
 from node.game.rules import Bets, Board, GameRules
 from node.game.settlement import rake_of
-
-
-class NetRange(NamedTuple):
-    """The least and the most chips that a total wins, after vig and rake. A loss is negative.
-
-    They differ if a bet depends on the dice that make the total, as a hardway does.
-    """
-
-    worst: int
-    best: int
 
 
 def outlook(rules: GameRules, board: Board, bets: Bets, rake_bp: int = 0) -> dict[int, NetRange]:

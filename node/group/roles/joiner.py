@@ -8,6 +8,7 @@ import trio
 from msgspec.structs import replace
 
 from node.errors import ErrorCode, OperatorError
+from node.game.registry import missing_package_in
 from node.group.admission.policy import verified_applicant
 from node.group.admission.refusals import LOBBY_FULL_CODE
 from node.group.copy_warnings import COPY_FOUND
@@ -132,6 +133,8 @@ class Joiner:
         group, host = self._group, heard_on(links).get(self._invite.host)
         self._host = host or self._host
         for lobby in host.hosted if host else ():
+            if missing := missing_package_in(lobby.terms.params):
+                raise OperatorError(missing)
             if problem := validate_terms(lobby.terms):
                 raise OperatorError(f"cannot play with these rules: {problem}")
             self._shown_terms = lobby.terms

@@ -15,7 +15,7 @@ from msgspec import Meta
 from node.errors import ErrorCode, OperatorError
 from node.game import operations as game
 from node.game.params import PLAYERS_MAX
-from node.game.registry import NUMBERS
+from node.game.registry import game_named
 from node.game.rules import BetKey, GameRules
 from node.replica import membership
 from node.replica.mempool import AnyOperation
@@ -212,7 +212,7 @@ def _translate(operation: NamedOperation, rules: GameRules, session: int) -> Any
         case FinishSessionOperation():
             return game.Finish(session)
         case OpenSessionOperation():
-            return game.CreateSession(NUMBERS[rules.name])
+            return game.CreateSession(game_named(rules.name).number)
         case RebuyOperation():
             return game.Rebuy()
         case EndGameOperation():

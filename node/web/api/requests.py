@@ -16,7 +16,7 @@ from node.control.requests import Submit
 from node.errors import ErrorCode, OperatorError
 from node.game.odds import Steps, entry_statistics_in_steps
 from node.game.receipts import Receipt, receipt_text
-from node.game.registry import session_rules
+from node.game.registry import presentation_of
 from node.game.rules import CatalogEntry, GameRules
 from node.replica.names import NAME_CHARS_MAX
 from node.results.game_report import GameReport
@@ -91,7 +91,9 @@ class GetOdds(Request, frozen=True):
 
     async def handle(self, caller: Visitor) -> OddsReply:
         table = await caller.node.at_table()
-        rules = session_rules(table.runtime.replica.final.game.params, table.rules)
+        rules = table.rules
+        if table.runtime.replica.final.game.params.hands:  # All hands pay alike.
+            rules = presentation_of(rules.name).rules_in_hand(rules, 1)
         offer = next((entry for entry in rules.bet_catalog() if entry.name == self.bet), None)
         if offer is None:
             raise OperatorError(f"unknown bet {self.bet[:40]!r}", ErrorCode.NOT_FOUND)

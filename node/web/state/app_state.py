@@ -27,6 +27,7 @@ class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
         has_result: True if a result is stored.
         has_unsettled_roll: True if a roll is pending. Deleting the game then needs `force`.
         has_older_rules: True if the game was played before an update that changed the rules.
+        needs_game: The name and version of the game's package if that is not installed, or "".
         has_no_winner: True for a match that is over, but is unfinished or disputed.
     """
 
@@ -40,6 +41,7 @@ class EarlierGame(msgspec.Struct, frozen=True, kw_only=True):
     has_result: bool
     has_unsettled_roll: bool
     has_older_rules: bool = False
+    needs_game: str = ""
     has_no_winner: bool = False
 
 

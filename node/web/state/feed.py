@@ -20,21 +20,11 @@ from trio.lowlevel import checkpoint
 from consensus.crypto.signing import key_id
 from node.clock import monotonic_ms
 from node.errors import NodeEndedError
-from node.game.craps.board import POINT
-from node.game.craps.felt import bets_off, box_labels, combinations
-from node.game.craps.outlook import NetRange, outlook
-from node.game.craps.rules import CrapsRules
-from node.game.felt import (
-    BetControl,
-    BettingArea,
-    BoxLabel,
-    Combination,
-    bet_controls,
-    boxes,
-    static_box_labels,
-)
+from node.game.felt import BetControl, BettingArea, Combination, bet_controls, boxes
 from node.game.params import GUESTS_MAX, decode_params
+from node.game.presentation import NetRange
 from node.game.receipts import RollResult
+from node.game.registry import presentation_of
 from node.game.rules import Bet, BetKey, Bets, Board, GameRules
 from node.lifecycle.node import AtTable, Node, Starting
 from node.lifecycle.open_table import OpenTable
@@ -205,14 +195,8 @@ class PlayersPage(msgspec.Struct, frozen=True):
     players: tuple[RankedPlayer, ...]
 
 
-def _labels(rules: GameRules, board: Board, bets: Bets) -> Iterable[BoxLabel]:
-    if isinstance(rules, CrapsRules):
-        return box_labels(rules, board, bets)
-    return static_box_labels(rules)
-
-
 def _controls(rules: GameRules, board: Board, bets: Bets) -> tuple[BetControl, ...]:
-    off = bets_off(rules, board, bets) if isinstance(rules, CrapsRules) else ()
+    off = presentation_of(rules.name).bets_off(rules, board, bets)
     return tuple(bet_controls(rules, board, bets, off))
 
 
@@ -220,9 +204,9 @@ def _controls(rules: GameRules, board: Board, bets: Bets) -> tuple[BetControl, .
 def _layout(
     rules: GameRules, board: Board, own_bets: tuple[tuple[BetKey, Bet], ...]
 ) -> tuple[tuple[BettingArea, ...], tuple[Combination, ...]]:
-    bets = dict(own_bets)
-    areas = tuple(boxes(rules, board, bets, _labels(rules, board, bets)))
-    return areas, tuple(combinations(board, bets, areas)) if isinstance(rules, CrapsRules) else ()
+    bets, presentation = dict(own_bets), presentation_of(rules.name)
+    areas = tuple(boxes(rules, board, bets, presentation.box_labels(rules, board, bets)))
+    return areas, tuple(presentation.combinations(board, bets, areas))
 
 
 @lru_cache(maxsize=LAYOUTS_KEPT)  # Many seats have the same bets, and Ready changes none.
@@ -232,7 +216,10 @@ def _seat_layout(
     """Return what a seat's bets change: its controls, its outlook, and their areas and odds."""
     bets, (empty, _) = dict(own_bets), _layout(rules, board, ())
     names, positions = {*map(rules.bet_name, bets)}, {area.name: n for n, area in enumerate(empty)}
-    labels = (one for one in _labels(rules, board, bets) if one.key in bets or one.flat in names)
+    presentation = presentation_of(rules.name)
+    shown = presentation.box_labels(rules, board, bets)
+    labels = (label for label in shown if label.key in bets or label.flat in names)
+    outlook = presentation.outlook(rules, board, bets, rake_bp)
     areas = {}
     for area in boxes(rules, board, bets, labels):
         position = positions.setdefault(area.name, len(positions))
@@ -241,7 +228,7 @@ def _seat_layout(
     return {
         "betting_areas": msgspec.to_builtins(areas),
         "bet_controls": msgspec.to_builtins(_controls(rules, board, bets)),
-        "outlook": msgspec.to_builtins(tuple(outlook(rules, board, bets, rake_bp).values())),
+        "outlook": msgspec.to_builtins(tuple(outlook.values())),
     }
 
 
@@ -274,7 +261,7 @@ def game_page_state(rules: GameRules, view: TableView) -> PageState:
 
     Fields that only the node knows, such as `host`, are left empty.
     """
-    rules = view.current_rules(rules)
+    rules, presentation = view.current_rules(rules), presentation_of(rules.name)
     board, bets = view.board or rules.opening_board(), view.own_bets
     areas, combination_bets = _layout(rules, board, tuple(bets.items()))
     finale = finale_of(rules, view)
@@ -284,10 +271,10 @@ def game_page_state(rules: GameRules, view: TableView) -> PageState:
         chain=view.chain,
         view=view,
         totals=totals_of(view),
-        outlook=tuple(outlook(rules, board, bets, view.rake_bp).values()),
+        outlook=tuple(presentation.outlook(rules, board, bets, view.rake_bp).values()),
         game=rules.name,
-        point=board[POINT] if isinstance(rules, CrapsRules) else 0,
-        bar=rules.params.bar if isinstance(rules, CrapsRules) else 0,
+        point=presentation.point(board),
+        bar=presentation.bar(rules),
         betting_areas=areas,
         combinations=combination_bets,
         call=call_of(view),
@@ -415,7 +402,8 @@ class TablePart:
         bets = view.own_bets
         layout = _seat_layout(rules, board, tuple(bets.items()), view.rake_bp)
         if view.own.replaces:
-            nets = outlook(rules, board, stakes_in_play(view.players, slot), view.rake_bp)
+            stakes = stakes_in_play(view.players, slot)
+            nets = presentation_of(rules.name).outlook(rules, board, stakes, view.rake_bp)
             layout = layout | {"outlook": msgspec.to_builtins(tuple(nets.values()))}
         return layout | {
             "has_shooter_bet": bool(view.match) or rules.may_shoot(board, bets),

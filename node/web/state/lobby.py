@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from consensus.protocol.validators import faults_tolerated
 from node.game.params import JoinRule, decode_params
-from node.game.registry import valid_rules, variant_of
+from node.game.registry import presentation_of, valid_rules
 from node.game.rules import GameRules
 from node.group.open_group import OpenGroup
 from node.network.adapter import hosting_warning
@@ -129,7 +129,7 @@ def public_lobby(lobby: LobbyView, group: OpenGroup) -> LobbyState:
     terms = table_summary(params, rules)
     computers = max(1, len(lobby.agreement.computers))
     return LobbyState(
-        game=variant_of(rules),
+        game=presentation_of(rules.name).variant(rules),
         table=lobby.table,
         group=group.id.hex(),
         chain=lobby_id_of(group.id).hex(),

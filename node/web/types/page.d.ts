@@ -1,7 +1,6 @@
 /** @file The types that several of the web UI's modules share. They are global, and never served. */
 
 import type { buildGame } from "../page/game/model.js";
-import type { Outcome } from "../page/game/rolls.js";
 import type { VNode as VirtualNode } from "../page/ui/dom.js";
 
 type Handler<E> = ((event: E) => unknown) | false;
@@ -94,7 +93,7 @@ declare global {
     /** A tap has had no result for so long that the viewer would wonder. */
     isTapWaiting?: boolean;
     /** Shown, but not settled. */
-    earlyRoll?: { game: string; number: number; dice: number[]; outcome: Outcome } | null;
+    earlyRoll?: Pick<Roll, "game" | "manifest" | "number" | "dice" | "outcome"> | null;
     verificationFailed?: boolean;
     shooterChange?: ShooterChange | null;
   }
@@ -119,6 +118,18 @@ declare global {
     dice: number;
     defaults: Record<string, number | number[]>;
     kinds: (BetKind & { bets: [name: string, number: number, step: number, more?: BetExtras][] })[];
+  };
+  /** A game from a package. `dice` is 0 if it draws. `rolls` has outcomes by their joined dice. */
+  type Manifest = {
+    name: string;
+    dice: number;
+    names: string[];
+    weights: number[];
+    rolls: Map<string, number>;
+    bets: Map<string, ManifestBet>;
+  };
+  type ManifestBet = Pick<BettingArea, "name" | "kind" | "number" | "group" | "step"> & {
+    range: [number, number];
   };
   type BetKind = { kind: number; group: string; limits: string };
   type BetExtras = { flat?: string; win?: number; exactStep?: number };

@@ -56,7 +56,7 @@ def test_the_cases_change_every_house_rule_that_is_not_reported_as_unchecked() -
 def test_model_and_game_agree_on_every_bet_and_roll(table: str) -> None:
     params = parse_scenario(f"{ALONE}[table]\n{table}").params
     rules, rng = valid_rules(params), random.Random(1)
-    model = reference_for(rules.options)
+    model = reference_for(rules)
     rolls = sorted({tuple(sorted(dice)) for dice in model.rolls})
     outcomes = [tuple(map(int, name.split("-"))) for name in rules.outcome_names]
     assert sorted(outcomes) == rolls

@@ -8,7 +8,7 @@ from consensus.encoding import Record
 from node.cli.main import run_command
 from node.game.options import rule_help
 from node.game.params import GameParams
-from node.game.registry import GAMES, NUMBERS, game_named
+from node.game.registry import BUILT_IN, GAMES, game_named
 from node.settings.table_rules import parse_params
 
 
@@ -17,7 +17,7 @@ def output_of(capsys: pytest.CaptureFixture[str], *argv: str) -> str:
     return capsys.readouterr().out
 
 
-@pytest.mark.parametrize("game", NUMBERS)
+@pytest.mark.parametrize("game", BUILT_IN)
 def test_every_house_rule_has_a_unit_and_a_meaning(game: str) -> None:
     kind = game_named(game).options
     assert tuple(rule_help(kind)) == kind.__struct_fields__
@@ -55,7 +55,7 @@ def test_game_option_leaves_out_the_rules_of_other_games(
     assert "crapless" not in output
 
 
-@pytest.mark.parametrize("game", NUMBERS)
+@pytest.mark.parametrize("game", BUILT_IN)
 def test_listed_defaults_passed_as_rule_options_give_the_default_table(
     capsys: pytest.CaptureFixture[str], game: str
 ) -> None:

@@ -7,14 +7,14 @@ from pathlib import Path
 import pytest
 
 from node.bots.simulation import simulate
-from node.bots.strategies import STRATEGIES
+from node.bots.strategies import strategies_of
 from node.cli.main import run_command
 from node.cli.simulate import percentile
 from node.errors import OperatorError
 from node.game.craps.params import CrapsParams
 from node.game.odds import analyze_wagers
 from node.game.params import GameParams
-from node.game.registry import CRAPS, SICBO, encode_choice, rules_of_table
+from node.game.registry import CRAPS, GAMES, SICBO, encode_choice, rules_of_table
 from tests.node.cli.conftest import UsageErrorRunner
 from tests.node.cli.simulation_plans import make_plan
 from tests.node.processes import run_checked
@@ -23,7 +23,7 @@ from tests.node.processes import run_checked
 @pytest.mark.slow
 @pytest.mark.parametrize("game", [CRAPS, SICBO])
 def test_simulation_result_is_reproducible_and_depends_on_the_seed(game: int) -> None:
-    names = list(STRATEGIES[game])
+    names = list(strategies_of(GAMES[game].name))
     first, repeated, other = (
         simulate(make_plan(game, names, hands=20, seed=seed)) for seed in (3, 3, 4)
     )
@@ -44,7 +44,7 @@ def test_dice_do_not_depend_on_the_simulated_strategies() -> None:
 
 @pytest.mark.slow
 def test_only_the_rule_breaking_bot_is_refused_for_reasons_other_than_lack_of_chips() -> None:
-    names = [name for name in STRATEGIES[CRAPS] if name != "random"]
+    names = [name for name in strategies_of("craps") if name != "random"]
     result = simulate(make_plan(CRAPS, names), warn=pytest.fail)
     assert [o.name for o in result.outcomes if o.refused] == ["illegal"]
 

@@ -13,7 +13,7 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import Leave, PlaceBet, Ready, Sit
 from node.game.params import GameParams
 from node.game.receipts import ReceiptCode
-from node.game.registry import NUMBERS, encode_choice
+from node.game.registry import BUILT_IN, encode_choice
 from node.game.session import Phase
 from node.game.sicbo.rules import SicboBet
 from node.game.state import GameState
@@ -198,7 +198,7 @@ def test_terminal_shows_one_player_with_the_bets_and_announces_no_departure(vers
 
 
 def test_sic_bo_bet_is_paid_to_the_new_member():
-    gina = GuestGame(rules=encode_choice(NUMBERS["sicbo"]))
+    gina = GuestGame(rules=encode_choice(BUILT_IN["sicbo"].number))
     gina.act(PlaceBet(0, SicboBet.SMALL, 0, 50))
     gina.restore()
     gina.roll()

@@ -8,13 +8,14 @@ from msgspec.structs import replace
 
 from consensus.encoding import Digest
 from node.bots.bot import operations_of
-from node.bots.strategies import STRATEGIES
+from node.bots.strategies import strategies_of
 from node.game import operations as op
 from node.game.cash_out import cash_out
 from node.game.craps.bets import CrapsBet
 from node.game.craps.dice import SUMS, outcome_of
+from node.game.craps.match import rules_in_hand
 from node.game.game_clock import GameClock
-from node.game.registry import CRAPS, GAMES, rules_in_hand, valid_rules
+from node.game.registry import CRAPS, GAMES, valid_rules
 from node.views.crowd import Ranking, totals_of
 from node.views.finale import BETS_CACHED, BetToWin, Ending, finale_of
 from node.views.table import BetView, PlayerView, TableView, build_view
@@ -190,7 +191,7 @@ def test_bet_to_win_needs_a_seat_and_a_rival_but_no_rank() -> None:
 
 @pytest.mark.slow
 def test_bot_that_makes_the_bet_to_win_really_wins_alone_and_then_bets_no_more() -> None:
-    bot, totals = STRATEGIES[CRAPS]["field"](RULES, 0), set()
+    bot, totals = strategies_of("craps")["field"](RULES, 0), set()
     for seed, slot in product((1, 2), range(len(NAMES))):
         game = before_the_end(seed)
         if not (offer := offer_in(view := replace(view_of(game), me=slot))):

@@ -8,9 +8,11 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import BrowserContext, expect
 
+from node.game.craps.match import rules_in_hand
+from node.game.craps.outlook import outlook
 from node.game.craps.refusals import CrapsRefusal
 from node.game.receipts import Receipt, ReceiptCode, describe
-from node.game.registry import CRAPS, encode_choice, outlook, rules_in_hand
+from node.game.registry import CRAPS, encode_choice
 from node.game.rules import Bet, BetKey
 from node.views.table import MatchView
 from node.web.state.app_state import AppState

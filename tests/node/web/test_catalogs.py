@@ -84,7 +84,8 @@ def page_problems(english: Catalog, source: str) -> Iterator[str]:
     """
     needs = values_by_key(english)
     sections = "|".join({key.partition(".")[0] for key in needs})
-    unused = {key for key in needs if not key.startswith("node.")}
+    # A text for games without dice is used in place of the one with the rest of its key.
+    unused = {key for key in needs if not key.startswith("node.")} - {f"drawn.{k}" for k in needs}
     mention = rf'(?<!\bh\()(["`])((?:{sections})\.(?:[\w.-]|\$\{{.*?\}})+)\1'
     for _, name in sorted({*re.findall(mention, re.sub(r"\(\s+", "(", source))}):
         pattern = re.compile(".+".join(map(re.escape, re.split(r"\$\{.*?\}", name))) + r"(\..+)?")

@@ -10,7 +10,7 @@ from node.errors import OperatorError
 from node.game import operations as game
 from node.game.craps.bets import CrapsBet
 from node.game.params import GameParams
-from node.game.registry import CRAPS, NUMBERS, encode_choice, rules_of_table
+from node.game.registry import BUILT_IN, CRAPS, encode_choice, rules_of_table
 from node.replica.membership import EndGame, RemoveGuests, SetLocked
 from node.replica.mempool import AnyOperation
 from node.web.api.operations import NamedOperation
@@ -67,9 +67,9 @@ def test_api_reference_and_these_tests_cover_every_named_operation() -> None:
     assert set(re.findall(r"\w+", first_cells)) == names
 
 
-@pytest.mark.parametrize("name", NUMBERS)
+@pytest.mark.parametrize("name", BUILT_IN)
 def test_every_bet_of_a_game_has_a_name_of_its_own(name: str) -> None:
-    rules = rules_of_table(GameParams(rules=encode_choice(NUMBERS[name])))
+    rules = rules_of_table(GameParams(rules=encode_choice(BUILT_IN[name].number)))
     assert not isinstance(rules, str), rules
     assert {key for entry in rules.bet_catalog() for key, _ in entry.bets} <= set(rules.bet_keys)
     for key in rules.bet_keys:

@@ -10,7 +10,7 @@ import { hasText, inEnglish, t } from "../texts/catalog.js";
  * @param {Game} game
  * @param {string} name
  */
-export function describeBet({ hasPuck, areas, pointNumbers, bar }, name) {
+export function describeBet({ hasPuck, manifest, areas, pointNumbers, bar }, name) {
   const [word, ...numbers] = name.split(" ");
   /** @type {Record<string, string | false | undefined>} */
   const aliases = numbers.length
@@ -24,8 +24,8 @@ export function describeBet({ hasPuck, areas, pointNumbers, bar }, name) {
   }
   const area = areas.get(name);
   return [
-    n || !area ? inEnglish(name) : nodeText(area.group),
-    area ? nodeText(`${area.rule}.`) : "",
+    n || manifest || !area ? inEnglish(name) : nodeText(area.group),
+    area ? nodeText(`${area.rule.replace(/\.$/, "")}.`) : "",
   ];
 }
 
@@ -104,5 +104,6 @@ export function closedReason(game, name) {
   if (reason && max) return t("table.maxBet", { n: max });
   if (reason && game.view.match) return t("plain.refused.bet");
   if (!reason) return "";
-  return hasText(`table.betClosed.${name}`) ? t(`table.betClosed.${name}`) : errorText(reason);
+  const key = `table.betClosed.${name}`;
+  return game.hasPuck && hasText(key) ? t(key) : errorText(reason);
 }

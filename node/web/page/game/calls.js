@@ -2,7 +2,8 @@
 
 import { aboutPlayer, shortName } from "../lib/format.js";
 import { total } from "../lib/total.js";
-import { hasText, t } from "../texts/catalog.js";
+import { hasText, inEnglish, t } from "../texts/catalog.js";
+import { outcomeName } from "../verify/manifest.js";
 
 /** @import { Outcome } from "./rolls.js" */
 
@@ -11,22 +12,22 @@ const spelled = (n) => ({
   number: hasText(`english.numbers.${n}`) ? t(`english.numbers.${n}`) : n,
 });
 
-/** @typedef {{game: string, dice: number[], outcome: Outcome}} CalledRoll */
+/** @typedef {{game: string, manifest?: ?Manifest, dice: number[], outcome: Outcome}} CalledRoll */
 
 /**
- * Return the call for a roll. A game without calls of its own gets the total.
+ * Return the call for a roll. A game from a package gets the name of the outcome.
  *
  * @param {CalledRoll} roll
  * @returns {string}
  */
-export function rollCall({ game, dice, outcome }) {
+export function rollCall({ game, manifest, dice, outcome }) {
+  if (manifest) return inEnglish(outcomeName({ manifest, dice }));
   const n = total(dice);
   const isAllSame = dice.every((die) => die === dice[0]);
   if (game === "sicbo") {
     if (isAllSame) return t("english.calls.triple", spelled(dice[0]));
     return t(n > 10 ? "english.calls.big" : "english.calls.small", spelled(n));
   }
-  if (game !== "craps") return t("english.calls.total", spelled(n));
   const listed = outcome === "number" ? `english.calls.number.${n}` : `english.calls.comeOut.${n}`;
   if (hasText(`english.calls.${outcome}`)) return t(`english.calls.${outcome}`, spelled(n));
   if (hasText(listed)) return t(listed);

@@ -7,6 +7,7 @@ import { t } from "../texts/catalog.js";
 import { withVerifiedBets } from "../verify/bets.js";
 import { genesisValidators } from "../verify/finality.js";
 import { areListed, includesBlock, lineageOf } from "../verify/lineage.js";
+import { manifestOf } from "../verify/manifest.js";
 import { diceFromProof, fromHex, toHex } from "../verify/proof.js";
 import { hasFailedCheck, reportFailedCheck } from "./failure.js";
 import { feedback } from "./feedback.js";
@@ -40,6 +41,8 @@ export const checks = {
    * @type {?GuestTable}
    */
   table: null,
+  /** @type {?{chain: string, manifest: ?Manifest}} The current table's manifest. */
+  described: null,
   requestedHeight: 0, // The table's height when the validators' proof was last requested.
   /**
    * The dice that a node has shown and whose settlement has not arrived, oldest first.
@@ -87,12 +90,15 @@ export function checkedGame(state) {
   const descriptor = checks.table?.descriptor ?? fromHex(state.descriptor);
   const lineage = lineageOf(chain, descriptor);
   const checked = { ...lineage, verificationFailed: hasFailedCheck(lineage.gameId) };
-  if (!checks.table) return { ...buildGame(state), ...checked };
+  if (checks.described?.chain !== chain)
+    checks.described = { chain, manifest: manifestOf(descriptor) };
+  const { manifest } = checks.described;
+  if (!checks.table) return { ...buildGame(state, manifest), ...checked };
   const { validatorSet, first } = checks.table;
   if (state.view.epoch > validatorSet.epoch) verifyValidators(checks.table, state);
   const hasUnknownDealers = Boolean(state.server.url) && !areListed(first, state.founding_keys);
   return {
-    ...buildGame(withVerifiedBets(state, descriptor)),
+    ...buildGame(withVerifiedBets(state, descriptor, manifest), manifest),
     ...checked,
     validatorSet,
     hasUnknownDealers,
@@ -156,7 +162,12 @@ export function trackEarlyRoll(message) {
   // A state can be older than the dice. Another server's word must not keep the guest from betting.
   if (early?.server === server && view.height < early.height && !view.ended) game.rolling = true;
   game.earlyRoll = early
-    ? { ...early, game: game.game, outcome: outcomeOf(early.dice, game.pointNumbers, game.point) }
+    ? {
+        ...early,
+        game: game.game,
+        manifest: game.manifest,
+        outcome: outcomeOf(early.dice, game.pointNumbers, game.point),
+      }
     : null;
 }
 
@@ -236,7 +247,7 @@ export const cancelVerifiedRedraw = () => clearTimeout(checks.verifiedRedrawTime
  * @param {Game} state
  * @param {{proof?: Bytes, dice: ?number[]}} entry What the node has sent for the sheet.
  * @param {Roll | undefined} roll It is missing if the node has not sent its payouts.
- * @param {Pick<Roll, "serial" | "number" | "game">} id
+ * @param {Pick<Roll, "serial" | "number" | "game" | "manifest">} id
  * @returns {Promise<"valid" | "validAlone" | "unsigned" | "invalid" | "unavailable">}
  */
 export async function checkListedRoll(state, entry, roll, id) {

@@ -19,8 +19,9 @@ export const BOX_NUMBERS = [4, 5, 6, 8, 9, 10];
  * Return the game model: a `PageState` (docs/openapi.json), with what the page derives from it.
  *
  * @param {TableState} state
+ * @param {?Manifest} [manifest] That of a game from a package.
  */
-export function buildGame(state) {
+export function buildGame(state, manifest = null) {
   const { offline, elsewhere, next_game: next } = state.view;
   const view = {
     ...withRestoredSeats(state.view),
@@ -59,6 +60,7 @@ export function buildGame(state) {
   return {
     ...state,
     view,
+    manifest,
     isSolo,
     finale: isSolo ? [] : state.finale,
     places: isSolo ? [] : state.places,
@@ -82,9 +84,14 @@ export function buildGame(state) {
     hasPuck,
     rolling: view.session >= 0 && !view.betting && !view.ended,
     pointNumbers,
-    recentRolls: view.recent_rolls.map((roll, i) => ({ ...roll, game, outcome: outcomes[i] })),
+    recentRolls: view.recent_rolls.map((roll, i) => ({
+      ...roll,
+      game,
+      manifest,
+      outcome: outcomes[i],
+    })),
     decision: lastRoll && !point && hasPuck ? outcomes.at(-1) : null,
-    winnings: lastRoll ? winningsByArea(lastRoll, view.me) : {},
+    winnings: lastRoll ? winningsByArea(lastRoll, view.me, hasPuck) : {},
     shooter: players.find((player) => player.index === view.shooter),
     players,
     isCrowd,
@@ -113,7 +120,7 @@ export function buildGame(state) {
     },
     names: view.players.map((player) => player.name),
     members,
-    resolvedBets: lastResolvedBets(view),
+    resolvedBets: lastResolvedBets(view, hasPuck),
   };
 }
 
@@ -174,13 +181,15 @@ export function detectShooterChange(game, before) {
  *
  * @param {RollView} roll
  * @param {number} player
+ * @param {boolean} hasPuck
  */
-function winningsByArea(roll, player) {
+function winningsByArea(roll, player, hasPuck) {
   /** @type {Stakes} */
   const winnings = Object.create(null); // A node could hide a loss under the name "__proto__".
   for (const payout of roll.payouts) {
+    const area = areaOf(payout.name, { hasPuck });
     if (payout.player === player && payout.chips)
-      winnings[areaOf(payout.name)] = (winnings[areaOf(payout.name)] ?? 0) + payout.chips;
+      winnings[area] = (winnings[area] ?? 0) + payout.chips;
   }
   return winnings;
 }
@@ -189,8 +198,10 @@ function winningsByArea(roll, player) {
  * Return the betting area that displays a bet. Come bets and their odds sit on the box number.
  *
  * @param {string} name
+ * @param {{hasPuck: boolean}} game
  */
-export function areaOf(name) {
+export function areaOf(name, { hasPuck }) {
+  if (!hasPuck) return name;
   const [word, number] = name.split(" ");
   return number && ["come", "dontcome", "odds", "layodds", "put", "putodds"].includes(word)
     ? `place ${number}`
@@ -202,14 +213,15 @@ export function areaOf(name) {
  * Bets that are on the layout now are left out.
  *
  * @param {TableView} view
+ * @param {boolean} hasPuck
  */
-function lastResolvedBets(view) {
+function lastResolvedBets(view, hasPuck) {
   /** @param {Api<"PayoutView">} payout */
   const isResolved = (payout) =>
     payout.player === view.me &&
     payout.stake &&
     !payout.moved_to &&
-    payout.name === areaOf(payout.name);
+    payout.name === areaOf(payout.name, { hasPuck });
   const lastRoll = view.recent_rolls.findLast((roll) => roll.payouts.some(isResolved));
   const onLayout = new Set(view.players[view.me]?.bets.map((bet) => bet.name));
   if (!lastRoll) return {};

@@ -71,7 +71,7 @@ export const op = {
 /** @typedef {(operation: Operation) => Encodable[]} Form */
 
 /** @param {string} bet */
-const keyOf = (bet) => betKey(game.game, bet);
+const keyOf = (bet) => betKey(game, bet);
 /**
  * The operations that are open to guests, in the form that they sign (PROTOCOL 11.8).
  *

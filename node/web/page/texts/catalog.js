@@ -19,6 +19,7 @@ const LEFT_TO_RIGHT_MARK = "\u200e";
 /** The BCP 47 tag of the language in use. */
 export let language = ENGLISH;
 let requested = ENGLISH;
+let context = "";
 /** @type {Map<string, Catalog>} */
 const catalogs = new Map();
 
@@ -93,6 +94,15 @@ function findMessage(tag, key, count) {
  */
 const findFallback = (key, count) => findMessage(ENGLISH, `fallback.${key}`, count);
 
+/**
+ * Prefer the messages in the catalog's section `name` to those with the same key outside it.
+ *
+ * @param {string} name The section, or "" for none.
+ */
+export function useContext(name) {
+  context = name;
+}
+
 /** @param {string} key */
 export const hasText = (key) => Boolean(findMessage(language, key) || findFallback(key));
 
@@ -104,6 +114,7 @@ export const hasText = (key) => Boolean(findMessage(language, key) || findFallba
  *   selects the plural form.
  */
 export function t(key, values = {}) {
+  if (context && hasText(`${context}.${key}`)) key = `${context}.${key}`;
   const count = Reflect.get(values, "count");
   const translated = findMessage(language, key, count);
   const message = translated || findFallback(key, count);

@@ -6,6 +6,9 @@
 /** The position of the choice of game among the table's parameters. */
 export const RULES_FIELD = 13;
 
+/** The number of all games from packages. */
+export const PACKAGED = 255;
+
 /** The position of the parameter `hands`, and how a match raises the options in `limits` (R33). */
 export const MATCH = {"handsField": 18, "factors": [2, 4, 8, 12, 20, 30, 40, 50, 60, 80], "stakesMax": 3, "unitMax": 6, "limits": ["line", "number", "field", "center", "feature"]};
 

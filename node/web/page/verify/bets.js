@@ -1,7 +1,8 @@
 /**
  * @file Replaces what a node says about the bets with what a guest's page can know by itself.
  *
- * The page's own files say which bet a name stands for, and the table's descriptor has the limits.
+ * The page's own files, or the manifest of a game from a package, say which bet a name stands for.
+ * The table's descriptor has that manifest and the limits.
  * A node therefore cannot choose the bet that a tap signs, or round its amount up. It still says
  * which bets are open and what the guest has bet already, which can only lower an amount. In a
  * match it also names the hand, but the table refuses a bet above three of the true stakes.
@@ -10,6 +11,7 @@
 
 import { COMBINATIONS, GAMES, MATCH, RULES_FIELD } from "./bet_codes.js";
 import { decode } from "./cbor.js";
+import { paramsOf } from "./manifest.js";
 
 /** @typedef {Record<string, Decoded>} Options A table's house options by name. */
 /** @typedef {BettingArea & {chips: number}} Part */
@@ -17,7 +19,6 @@ import { decode } from "./cbor.js";
 
 const OVER_MAXIMUM = { code: "bet_combination_over_limit", values: {} };
 const CRAPS = 1;
-const PARAMS_FIELD = 6; // In the descriptor.
 const [VIG_EXACT, VIG_DOWN, VIG_UP] = [0, 1, 3];
 const STAKE_PER_VIG = 3; // The vig is at most a quarter of stake plus vig (R22).
 /** @type {Record<string, string>} Line odds have the unit of these odds on the point. */
@@ -38,18 +39,20 @@ const betsOf = ({ kinds }) =>
 
 const BETS = new Map(Object.values(GAMES).map((game) => [game.name, betsOf(game)]));
 
-/** Return how many dice a game uses, or 0 for an unknown game. @param {string} gameName */
-export const diceCount = (gameName) =>
-  Object.values(GAMES).find(({ name }) => name === gameName)?.dice ?? 0;
+/** @typedef {{game: string, manifest?: ?Manifest}} Played */
+
+/** Return how many dice a game uses, or 0 if it has none or is unknown. @param {Played} played */
+export const diceCount = ({ game, manifest }) =>
+  (manifest ?? Object.values(GAMES).find(({ name }) => name === game))?.dice ?? 0;
 
 /**
- * Return [kind, number] of a bet. Throws a TypeError if the named game has no such bet.
+ * Return [kind, number] of a bet. Throws a TypeError if the game has no such bet.
  *
- * @param {string} gameName
+ * @param {Played} played
  * @param {string} name
  */
-export function betKey(gameName, name) {
-  const bet = /** @type {Bet} */ (BETS.get(gameName)?.get(name));
+export function betKey({ game, manifest }, name) {
+  const bet = /** @type {Bet} */ ((manifest?.bets ?? BETS.get(game))?.get(name));
   return [bet.kind, bet.number];
 }
 
@@ -120,6 +123,26 @@ function verifiedArea(area, bets, options, stake, point) {
 }
 
 /**
+ * Like `verifiedArea`, for a game from a package. Its rules may lower the maximum.
+ *
+ * @param {BettingArea} area
+ * @param {Manifest} manifest
+ * @param {number} stake
+ */
+function manifestArea(area, manifest, stake) {
+  const { range, ...bet } = /** @type {ManifestBet} */ (manifest.bets.get(area.name));
+  const [least, most] = [Math.ceil(range[0] / bet.step), Math.floor(range[1] / bet.step)];
+  const min = Math.max(bet.step, least * bet.step - Math.max(0, stake));
+  return {
+    ...area,
+    ...bet,
+    flat: "",
+    min_bet: min,
+    max_bet: Math.min(area.max_bet, most * bet.step),
+  };
+}
+
+/**
  * Return a node's `Combination` with the page's own parts, or null if one is not on the layout.
  *
  * @param {Combination} combination
@@ -177,11 +200,23 @@ export function withSeatCombinations(state) {
  *
  * @param {TableState} state The node's state. Throws a TypeError if it has a bet that the game lacks.
  * @param {Bytes} descriptor The table's descriptor, which the caller has verified.
+ * @param {?Manifest} [manifest] The descriptor's manifest, if it has one.
  */
-export function withVerifiedBets(state, descriptor) {
-  const params = decode(decode(descriptor)[PARAMS_FIELD]);
-  const [game, tableOptions] = rulesOf(params[RULES_FIELD]);
+export function withVerifiedBets(state, descriptor, manifest) {
   const { view, point } = state;
+  if (manifest)
+    return {
+      ...state,
+      view: { ...view, match: null },
+      game: manifest.name,
+      point: 0,
+      betting_areas: state.betting_areas.map((area) =>
+        manifestArea(area, manifest, ownStake(view, area.name)),
+      ),
+      combinations: [],
+    };
+  const params = paramsOf(descriptor);
+  const [game, tableOptions] = rulesOf(params[RULES_FIELD]);
   const factors = MATCH.factors.slice(0, params[MATCH.handsField]);
   const factor = factors[(view.match?.hand ?? 1) - 1];
   const options = factor ? withRaisedLimits(tableOptions, factor) : tableOptions;

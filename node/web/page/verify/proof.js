@@ -38,11 +38,12 @@ export function uint64Bytes(count) {
  * Return the dice that a proof yields. The roll supplies the game and the number of dice.
  *
  * @param {Bytes} proof
- * @param {Pick<Roll, "serial" | "number" | "dice" | "game">} roll
+ * @param {Pick<Roll, "serial" | "number" | "dice" | "game" | "manifest">} roll
  */
-export function diceFromProof(proof, { serial, number, dice: { length }, game }) {
+export function diceFromProof(proof, { serial, number, dice: { length }, game, manifest }) {
   const seed = digest("roll", proof);
   const start = digest("dice", [...seed, ...uint64Bytes(serial), ...uint64Bytes(number)]);
+  if (manifest?.dice === 0) return [draw(start, manifest.weights)];
   const dice = [];
   for (let block = start, counter = 0; dice.length < length;) {
     for (const byte of block) if (byte < 252 && dice.length < length) dice.push((byte % 6) + 1);
@@ -50,6 +51,18 @@ export function diceFromProof(proof, { serial, number, dice: { length }, game })
     block = digest(`${game}/dice`, [...start, ...uint64Bytes(counter).slice(4)]);
   }
   return dice;
+}
+
+/**
+ * Return the index of the outcome that a seed draws.
+ *
+ * @param {ByteList} seed
+ * @param {number[]} weights
+ */
+function draw(seed, weights) {
+  const sum = weights.reduce((before, weight) => before + weight);
+  let ticket = Number(BigInt(`0x${toHex(seed)}`) % BigInt(sum));
+  return weights.findIndex((weight) => (ticket -= weight) < 0);
 }
 
 /**

@@ -6,8 +6,8 @@ from consensus.encoding import decode_as, encode
 from node.game.craps.params import CrapsParams
 from node.game.craps.payouts import LAY_ODDS, TRUE_ODDS
 from node.game.craps.rules import CrapsRules, load_rules
-from node.game.options import StakeLimits
-from node.game.registry import CRAPS, GAMES, named_options
+from node.game.options import StakeLimits, parse_options
+from node.game.registry import CRAPS, GAMES
 from node.game.rules import GameRules, Odds
 
 
@@ -90,19 +90,22 @@ def test_malformed_option_bytes_return_an_error_message() -> None:
 
 
 def test_options_given_by_name_are_parsed_and_range_checked() -> None:
-    assert named_options(CRAPS, {}) == CrapsParams()
-    assert named_options(CRAPS, {"bar": 2, "line": [5, 50]}) == CrapsParams(
+    assert parse_options(CrapsParams, "craps", {}) == CrapsParams()
+    assert parse_options(CrapsParams, "craps", {"bar": 2, "line": [5, 50]}) == CrapsParams(
         bar=2, line=StakeLimits(5, 50)
     )
-    assert str(named_options(CRAPS, {"barr": 2})).startswith(
+    assert str(parse_options(CrapsParams, "craps", {"barr": 2})).startswith(
         "'barr' is not an option of craps; the options"
     )
-    assert str(named_options(CRAPS, {"bar": "2"})).startswith("options of craps: ")
-    assert named_options(CRAPS, {"bar": 13}) == "options of craps: bar = 13: the maximum is 12"
-    assert named_options(CRAPS, {"odds": [1, 2]}) == (
+    assert str(parse_options(CrapsParams, "craps", {"bar": "2"})).startswith("options of craps: ")
+    assert (
+        parse_options(CrapsParams, "craps", {"bar": 13})
+        == "options of craps: bar = 13: the maximum is 12"
+    )
+    assert parse_options(CrapsParams, "craps", {"odds": [1, 2]}) == (
         "options of craps: odds = 1,2: it takes 5 numbers, not 2"
     )
-    assert named_options(CRAPS, {"put_numbers": [1, 6]}) == (
+    assert parse_options(CrapsParams, "craps", {"put_numbers": [1, 6]}) == (
         "options of craps: put_numbers = 1,6: the minimum is 2"
     )
 

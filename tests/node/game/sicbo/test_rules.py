@@ -10,7 +10,7 @@ from consensus.encoding import decode_as, encode
 from node.game.craps.params import CrapsParams
 from node.game.odds import analyze, analyze_wagers, validate_house_edge
 from node.game.one_roll import OneRollRefusal
-from node.game.options import StakeLimits
+from node.game.options import StakeLimits, parse_options
 from node.game.params import GameParams
 from node.game.registry import (
     CRAPS,
@@ -19,7 +19,6 @@ from node.game.registry import (
     decode_choice,
     encode_choice,
     load_games,
-    named_options,
     rules_of_table,
 )
 from node.game.rules import Bet, BetKey, GameRules
@@ -253,7 +252,7 @@ def test_sic_bo_bets_cannot_be_turned_off_have_no_vig_or_dependents_and_are_remo
 
 
 def test_options_given_by_name_round_trip_through_the_table_parameters() -> None:
-    options = named_options(SICBO, {"pair_pay": 6, "triple": [1, 50]})
+    options = parse_options(SicboParams, "sicbo", {"pair_pay": 6, "triple": [1, 50]})
     assert options == SicboParams(pair_pay=6, triple=StakeLimits(1, 50))
     rules = rules_of_table(GameParams(rules=encode_choice(SICBO, options)))
     assert not isinstance(rules, str)

@@ -165,3 +165,38 @@ export function diceHistogram(totals, width) {
     }),
   );
 }
+
+/**
+ * Like `diceHistogram`, with a row for each outcome, because names need more room than totals.
+ *
+ * @param {Api<"DiceTotal">[]} totals
+ * @param {number} width
+ */
+export function outcomeChart(totals, width) {
+  const row = 20;
+  const left = Math.min(
+    0.5 * width,
+    CHAR_WIDTH * Math.max(...totals.map(({ name }) => name.length)) + 12,
+  );
+  const most = Math.max(...totals.flatMap(({ count, expected }) => [count, expected]));
+  /** @param {number} count */
+  const length = (count) => ((width - left - 6 * CHAR_WIDTH) * count) / most;
+  const lines = totals.map(({ name, count, expected }) =>
+    t("results.totalAlternative", {
+      total: name,
+      rolled: count,
+      expected: expected.toLocaleString(language, ONE_DECIMAL),
+    }),
+  );
+  return image(
+    width,
+    row * totals.length,
+    lines.join(" "),
+    totals.map(({ name, count, expected }, i) => [
+      text(left - 6, row * i + 14, "end", name),
+      h("rect.bar", { x: left, y: row * i + 4, width: length(count), height: row - 8 }),
+      h("path.expected", { d: `M${left + length(expected)} ${row * i + 1}v${row - 2}` }),
+      text(width, row * i + 14, "end", `×${count}`),
+    ]),
+  );
+}

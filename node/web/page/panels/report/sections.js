@@ -7,7 +7,7 @@ import { netChips, rowText, singleClick } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
 import { avatar } from "../../ui/player.js";
-import { bankrollChart, diceHistogram } from "./charts.js";
+import { bankrollChart, diceHistogram, outcomeChart } from "./charts.js";
 import { date, duration } from "./format.js";
 
 /** @typedef {"final" | "open"} Phase */
@@ -219,11 +219,11 @@ export function chartPanels(charts, ranking, width) {
     ),
     h(
       "section.panel",
-      heading(t("results.dice"), [
+      heading(t(charts.dice[0]?.name ? "results.outcomes" : "results.dice"), [
         key("bar", t("results.rolled")),
         key("expected", t("results.expected")),
       ]),
-      diceHistogram(charts.dice, width),
+      (charts.dice[0]?.name ? outcomeChart : diceHistogram)(charts.dice, width),
     ),
   ];
 }

@@ -14,7 +14,7 @@ import { icon } from "../../ui/icons.js";
 /**
  * @typedef {object} SheetRoll
  * @property {string} key Changes if the node changes the roll, or the page changes tables.
- * @property {Pick<Roll, "serial" | "number" | "game">} id
+ * @property {Pick<Roll, "serial" | "number" | "game" | "manifest">} id
  * @property {Roll} [roll] It is missing until the node has sent a roll that is not in the state.
  * @property {Gap} [reason] Set if the node has not sent it.
  * @property {boolean} [isRequested]
@@ -51,7 +51,7 @@ export function select(number) {
 export function selectedRoll(game) {
   const [number, latest] = [state.number, game.recentRolls.at(-1)];
   if (!latest) return null;
-  const id = { serial: latest.serial, number, game: latest.game };
+  const id = { serial: latest.serial, number, game: latest.game, manifest: latest.manifest };
   const roll = game.recentRolls.find((recent) => recent.number === number);
   const key = `${game.chain} ${id.serial} ${number} ${rollKey(roll)}`;
   if (state.shown?.key !== key) state.shown = { key, id, roll, saveStatus: "" };

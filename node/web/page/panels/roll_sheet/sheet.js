@@ -8,12 +8,13 @@ import { formatList, memberName, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
 import { request } from "../../net/api.js";
-import { t } from "../../texts/catalog.js";
+import { inEnglish, t } from "../../texts/catalog.js";
 import { primaryButton } from "../../ui/controls.js";
 import { openSheet, refreshSheet } from "../../ui/dialog.js";
 import { h } from "../../ui/dom.js";
 import { dice as drawDice } from "../../ui/icons.js";
 import { colorOf, initial, playerClass } from "../../ui/player.js";
+import { facesOf, outcomeName } from "../../verify/manifest.js";
 import { fromHex, readProof, toHex } from "../../verify/proof.js";
 import { saveSection, select, selectedRoll, uncheckedText } from "./selection.js";
 
@@ -46,8 +47,8 @@ export function checkText(game, roll, validity) {
   return validity && rolledBy(validity.house);
 }
 
-/** @param {number[]} dice */
-export const smallDice = (dice) => h("span.small-dice", drawDice(dice));
+/** @param {Roll} roll */
+export const smallDice = (roll) => h("span.small-dice", drawDice(facesOf(roll)));
 
 /**
  * @typedef {object} ProofEntry
@@ -103,7 +104,7 @@ function loadProof(key, serial, number) {
  */
 export function fairnessSection(game, number, olderRoll) {
   if (!game.recentRolls.length) return null; // The rolls can be gone while the sheet is open.
-  const { serial, game: gameName } = game.recentRolls[game.recentRolls.length - 1];
+  const { serial, game: gameName, manifest } = game.recentRolls[game.recentRolls.length - 1];
   const roll = game.recentRolls.find((recent) => recent.number === number) ?? olderRoll;
   const key = `${game.chain} ${serial} ${number} ${rollKey(roll)}`;
   const entry = loadProof(key, serial, number);
@@ -130,7 +131,12 @@ export function fairnessSection(game, number, olderRoll) {
   const verify = async () => {
     entry.status = "verifying";
     refreshSheet();
-    entry.status = await checkListedRoll(game, entry, roll, { serial, number, game: gameName });
+    entry.status = await checkListedRoll(game, entry, roll, {
+      serial,
+      number,
+      game: gameName,
+      manifest,
+    });
     refreshSheet();
   };
   // A table's set never shrinks to one validator, but it may have grown since the roll.
@@ -142,13 +148,18 @@ export function fairnessSection(game, number, olderRoll) {
   const source = !isSolo ? "shared" : house ? "house" : "unnamedHouse";
   const isSourceKnown =
     (isOfThisTable || isSolo || entry.secrets.length > 0) && !game.hasUnknownDealers;
-  const message =
-    entry.status && t(`table.fairness.${entry.status}`, { dice: formatList(dice ?? []) });
+  const result = { manifest, dice: dice ?? [] };
+  const named = inEnglish(outcomeName(result)) || formatList(result.dice);
+  const message = entry.status && t(`table.fairness.${entry.status}`, { dice: named });
   return [
     h("h3", t("table.fairness.title")),
     isSourceKnown && h("p", t(`table.fairness.${source}`, { name: memberName(house ?? "") })),
     dice &&
-      h("div.secrets hbox", h("ul", entry.secrets.map(secretItem)), h("div.dice", drawDice(dice))),
+      h(
+        "div.secrets hbox",
+        h("ul", entry.secrets.map(secretItem)),
+        h("div.dice", drawDice(facesOf(result))),
+      ),
     entry.proof && primaryButton([t("table.fairness.verify")], { onclick: verify }),
     h("p.verify-result", { role: "status" }, message),
   ];
@@ -186,7 +197,9 @@ function payoutSection(game, { id: { number }, roll, reason }) {
   const noDecision = t(game.isCrowd ? "table.crowd.noDecision" : "table.rollSheet.noDecision");
   const wins = formatList(topWins(roll));
   return [
-    t("table.rollSheet.title", values),
+    roll.manifest
+      ? t("table.rollSheet.namedTitle", { n: number, name: inEnglish(outcomeName(roll)) })
+      : t("table.rollSheet.title", values),
     players.length ? h("ul.payouts", players.map(playerItem)) : h("p", noDecision),
     validity && h("p", validity === true && "✓ ", t("table.rollSheet.check", { statement })),
     validity === null && h("p.warning", statement),
@@ -232,7 +245,7 @@ function rollList(selected) {
     const onclick = () => selectRoll(roll.number);
     const attributes = { onclick, "aria-current": roll.number === selected && "true" };
     const texts = [h("span", rollCall(roll)), h("span.chips hbox", netsOf(roll).map(result))];
-    return h("li", h("button", attributes, smallDice(roll.dice), texts));
+    return h("li", h("button", attributes, smallDice(roll), texts));
   };
   return [h("h3", t("table.history")), h("ol.roll-list", game.recentRolls.map(rollItem).reverse())];
 }

@@ -279,6 +279,7 @@ function gameRow(game, canResume, canDelete) {
       game.has_no_winner && t("home.noWinner"),
       game.net && t(canResume ? "home.soFar" : "home.yourResult", { net: signed(game.net) }),
       game.has_older_rules && t("home.olderRules"),
+      game.needs_game && t("home.needsGame", { game: game.needs_game }),
     ],
     game.has_result && rowButton("home.results", name, () => openResult(id)),
     canResume && rowButton("home.resume", name, resume),

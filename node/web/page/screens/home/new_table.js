@@ -5,7 +5,7 @@ import { redraw } from "../../lib/store.js";
 import { nameProblem, parseAmount } from "../../lib/typed.js";
 import { request } from "../../net/api.js";
 import { elsewhereOffer } from "../../panels/elsewhere.js";
-import { ENGLISH, hasText, splitByLanguage, t } from "../../texts/catalog.js";
+import { ENGLISH, splitByLanguage, t } from "../../texts/catalog.js";
 import { captioned, checkedField, primaryButton, refusal } from "../../ui/controls.js";
 import { $, h } from "../../ui/dom.js";
 import { icon } from "../../ui/icons.js";
@@ -218,6 +218,7 @@ export function renderForm(app) {
           radioGroup("internet", t("newTable.reach"), reaches, (internet) => update({ internet })),
           values.internet && h("p.note", icon("info"), nodeText(form.internet_notice)),
         ),
+        form.game_problems.map((problem) => h("p.note", icon("info"), nodeText(`${problem}.`))),
         h(
           "details",
           { id: "more-settings" },
@@ -243,10 +244,10 @@ const summary = (title, hint) => h("summary", h("b", title), h("small", hint), i
 function presetGroup(legend, isMain) {
   const presets = newTable.form.presets.filter(({ id }) => MAIN_PRESETS.includes(id) === isMain);
   /** @type {Option<string>[]} */
-  const options = presets.map(({ id }) =>
-    hasText(`newTable.presets.${id}.label`)
-      ? [id, t(`newTable.presets.${id}.label`), t(`newTable.presets.${id}.summary`)]
-      : [id, nodeText(id), ""],
+  const options = presets.map(({ id, title }) =>
+    title
+      ? [id, nodeText(title), ""]
+      : [id, t(`newTable.presets.${id}.label`), t(`newTable.presets.${id}.summary`)],
   );
   return radioGroup("preset", legend, options, choosePreset);
 }
@@ -305,13 +306,17 @@ function sign() {
         [t("newTable.minimum"), amount("min_bet")],
         [t("newTable.maximum"), amount("max_bet")],
       ];
-  const game = ruleValue("crapless") === "1" ? "crapless" : chosenPreset().game;
-  const [odds, minutes] = [ruleValue("odds"), parseAmount(ruleValue("minutes") ?? "") ?? 0];
+  const { title, game: chosen } = chosenPreset();
+  const game = ruleValue("crapless") === "1" ? "crapless" : chosen;
+  const [odds, minutes] = [
+    !title && ruleValue("odds"),
+    parseAmount(ruleValue("minutes") ?? "") ?? 0,
+  ];
   const pace = /** @type {Api<"Pace">} */ (form.paces.find(({ id }) => id === values.pace));
   return h(
     "div.sign",
     h("p.name", values.name),
-    h("p.game", hasText(`newTable.games.${game}`) ? t(`newTable.games.${game}`) : nodeText(game)),
+    h("p.game", title ? nodeText(title) : t(`newTable.games.${game}`)),
     h(
       "dl",
       { class: figures.some(([, value]) => value.length > 5) && "long" },

@@ -69,7 +69,8 @@ export function moreBetsSheet() {
 function houseEdgeText(name) {
   const { houseEdges } = state;
   const lineOdds = { odds: "odds", lay: "layodds" }[name];
-  const bet = lineOdds ? `${lineOdds} ${game.point || 4}` : name.replace("putodds", "odds");
+  const crapsBet = lineOdds ? `${lineOdds} ${game.point || 4}` : name.replace("putodds", "odds");
+  const bet = game.hasPuck ? crapsBet : name;
   if (!houseEdges.has(bet)) {
     houseEdges.set(bet, null);
     request("GET", `odds?bet=${encodeURIComponent(bet)}`).then(async (reply) => {

@@ -26,10 +26,11 @@ import { followTable } from "../../net/live.js";
 import { hasFailedOver, isDirect } from "../../net/servers.js";
 import { isReplaced } from "../../net/tabs.js";
 import { hasLeft } from "../../panels/actions.js";
-import { t } from "../../texts/catalog.js";
+import { t, useContext } from "../../texts/catalog.js";
 import { closeSheet, toast } from "../../ui/dialog.js";
 import { $, patch } from "../../ui/dom.js";
 import { includesBlock } from "../../verify/lineage.js";
+import { isDrawn } from "../../verify/manifest.js";
 import { roomyScreen, smallScreen, wideScreen } from "./felt.js";
 import { state } from "./state.js";
 
@@ -133,6 +134,7 @@ function onState(next, onGuestUpdate) {
   const model = checkedGame({ ...next, view });
   // A table's screen would lose its full screen and its sound, with nobody there to click.
   if (isOwner && !isBigScreen && before && model.gameId !== before.gameId) return location.reload();
+  useContext(isDrawn(model) ? "drawn" : "");
   setGame({ ...model, isInOtherTab: isReplaced });
   if (hasMoved) leaveTable(before);
   else game.move = before?.move;

@@ -18,6 +18,7 @@ import { outlookStrip } from "./outlook.js";
 const MAIN_BETS = ["pass", "dont", "come", "dontcome", "field"];
 const BETS_WITH_PAYS_LABEL = [...MAIN_BETS, "odds", "lay"];
 const BARRED_BETS = ["dont", "dontcome"];
+const PACKAGE_GROUP = "package:";
 const HARD_NUMBERS = [4, 6, 8, 10];
 const ONE_ROLL_BETS = ["any7", "anycraps", "yo", "aces", "acedeuce", "boxcars"];
 const SIDE_COMBINATIONS = ["horn", "ce", "hilo"];
@@ -103,12 +104,12 @@ function betButton(name, label, extra) {
   // Use the first ratio of a list such as "1:1 on 3,4,9,10,11, 2:1 on 2, 2:1 on 12".
   const payout = area.pays.split(/[ ,]/)[0];
   // The felt has one area for line odds. The other side's odds lie with their line bet.
-  const oddsName = { pass: "odds", dont: "lay" }[name];
+  const oddsName = game.hasPuck ? { pass: "odds", dont: "lay" }[name] : undefined;
   const stakes = stakesOn(name, oddsName === lineOddsBet(game) ? "" : oddsName);
-  const kind = name === "lay" ? "odds" : name.split(" ")[0];
-  const hasMyChips = Object.keys(game.displayedBets).some((bet) => areaOf(bet) === name);
-  const meaningKey = `table.sicboBets.${name}`;
-  const meaning = game.game === "sicbo" && hasText(meaningKey) && t(meaningKey);
+  const kind = game.manifest ? "other" : name === "lay" ? "odds" : name.split(" ")[0];
+  const hasPaysLabel = game.hasPuck && BETS_WITH_PAYS_LABEL.includes(name);
+  const hasMyChips = Object.keys(game.displayedBets).some((bet) => areaOf(bet, game) === name);
+  const meaning = !label && meaningOf(area);
   return control(
     `bet ${kind}${hasMyChips ? " has-chips" : ""}`,
     {
@@ -126,11 +127,19 @@ function betButton(name, label, extra) {
     payout &&
       h(
         won && kind === "place" ? "span.pay covered" : "span.pay",
-        BETS_WITH_PAYS_LABEL.includes(name) ? {} : spokenAs(t("table.pays", { payout })),
-        payoutLabel(area, payout),
+        hasPaysLabel ? {} : spokenAs(t("table.pays", { payout })),
+        hasPaysLabel ? payoutLabel(area, payout) : payout,
       ),
     spokenChips(stakes, kind, reason),
     winBadge(won),
+  );
+}
+
+/** Return when a bet wins, if that is printed below its name. @param {BettingArea} area */
+function meaningOf({ name, rule }) {
+  if (game.manifest) return !isBigScreen && inEnglish(rule);
+  return (
+    game.game === "sicbo" && hasText(`table.sicboBets.${name}`) && t(`table.sicboBets.${name}`)
   );
 }
 
@@ -142,7 +151,6 @@ function betButton(name, label, extra) {
  */
 function payoutLabel({ name, pays: allPayouts }, payout) {
   if (BARRED_BETS.includes(name)) return t("english.felt.paysBarred", { bar: game.bar, payout });
-  if (!BETS_WITH_PAYS_LABEL.includes(name)) return payout;
   if (name !== "field") return t("english.felt.pays", { payout });
   const [two, twelve] = [2, 12].map(
     (n) => allPayouts.match(new RegExp(`([\\d:]{1,20}) on ${n}(, |$)`))?.[1] ?? payout,
@@ -236,7 +244,7 @@ function otherBetsInAction() {
   const totals = new Map();
   for (const player of bettors())
     for (const [name, chips] of Object.entries(player.stakes))
-      if (!drawn.has(areaOf(name))) totals.set(name, (totals.get(name) ?? 0) + chips);
+      if (!drawn.has(areaOf(name, game))) totals.set(name, (totals.get(name) ?? 0) + chips);
   return [...totals].sort(([, a], [, b]) => b - a).map(([name]) => name);
 }
 
@@ -250,7 +258,7 @@ function moreBetsButton(onclick) {
   if (wideScreen.matches)
     for (const name of [...HARD_NUMBERS.map((n) => `hard ${n}`), ...ONE_ROLL_BETS]) drawn.add(name);
   /** @param {string} name */
-  const isHidden = (name) => !drawn.has(areaOf(name));
+  const isHidden = (name) => !drawn.has(areaOf(name, game));
   /** @param {Stakes} amounts */
   const sum = (amounts) =>
     Object.entries(amounts).reduce((total, [name, n]) => total + (isHidden(name) ? n : 0), 0);
@@ -308,9 +316,11 @@ const DICE_PER_NUMBER = { single: 1, pair: 1, double: 2, triple: 3 };
  * Return the label of a bet below its group's heading: its numbers, as dice or as text.
  *
  * @param {string} name
+ * @param {string[]} group The names of all bets in the group.
  */
-function labelInGroup(name) {
+function labelInGroup(name, group) {
   const [word, ...numbers] = name.split(" ");
+  if (game.manifest && !group.every((each) => each.startsWith(`${word} `))) return inEnglish(name);
   const length = game.game === "sicbo" && DICE_PER_NUMBER[word];
   return length ? numbers.map((n) => Array.from({ length }, () => die(+n))) : numbers.join(" ");
 }
@@ -328,17 +338,21 @@ export function moreBetGroups(heading = "h3") {
     if (!displayed.has(name)) remaining.set(group, [...(remaining.get(group) ?? []), name]);
   const miscKey = game.hasPuck ? "misc" : "simple";
   for (const [group, names] of remaining) {
+    // A package's names must not be taken for the catalog's keys.
+    const key = game.manifest ? PACKAGE_GROUP + group : group;
     if (names.length === 1) (groups[miscKey] ??= []).push(betButton(names[0]));
-    else groups[group] = names.map((name) => betButton(name, labelInGroup(name)));
+    else groups[key] = names.map((name) => betButton(name, labelInGroup(name, names)));
   }
   return Object.entries(groups).map(([key, buttons]) => {
     const style = standardKeys.includes(key) ? key : key === "simple" ? "explained" : "";
-    return groupSection(key, buttons, heading, buttons.length % 6 ? style : `${style} six-columns`);
+    const columns = game.manifest && !style ? "fitted" : buttons.length % 6 ? "" : "six-columns";
+    return groupSection(key, buttons, heading, `${style} ${columns}`.trim());
   });
 }
 
 /** @param {string} group */
 function groupTitle(group) {
+  if (group.startsWith(PACKAGE_GROUP)) return nodeText(group.slice(PACKAGE_GROUP.length));
   const key = `table.groups.${group.replaceAll(" ", "-")}`;
   return hasText(key) ? t(key) : nodeText(group);
 }

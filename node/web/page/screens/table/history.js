@@ -4,8 +4,9 @@ import { historyRolls, rollKey } from "../../game/checks.js";
 import { total } from "../../lib/total.js";
 import { isBigScreen } from "../../lib/viewer.js";
 import { checkText, openRoll, smallDice } from "../../panels/roll_sheet/sheet.js";
-import { t } from "../../texts/catalog.js";
+import { inEnglish, t } from "../../texts/catalog.js";
 import { $, h, patch } from "../../ui/dom.js";
+import { outcomeName } from "../../verify/manifest.js";
 
 /**
  * Draw the strip of recent rolls.
@@ -16,18 +17,20 @@ export function drawHistory(game) {
   /** @param {Roll} roll */
   const rollItem = (roll) => {
     const { number, dice, outcome } = roll;
+    const name = inEnglish(outcomeName(roll));
+    const shown = name || total(dice);
     const validity = game.rollValidity.get(rollKey(roll));
     const mark = validity === true ? " verified" : validity === null ? " unchecked" : "";
     const attributes = {
-      class: `centered ${outcome}${mark}`,
+      class: `centered ${outcome}${mark}${name && " named"}`,
       title: checkText(game, roll, validity),
       onclick: !isBigScreen && (() => openRoll(number)),
     };
-    if (isBigScreen) return h("li", attributes, smallDice(dice), total(dice));
+    if (isBigScreen) return h("li", attributes, smallDice(roll), shown);
     // Only the latest roll is a tab stop. Its sheet has buttons that lead to the other rolls.
-    const label = { "aria-label": t("table.rollSheet.open", { n: total(dice) }) };
+    const label = { "aria-label": t("table.rollSheet.open", { n: shown }) };
     const isLatest = number === game.view.rolls;
-    return h("li", attributes, isLatest ? h("button", label, total(dice)) : total(dice));
+    return h("li", attributes, isLatest ? h("button", label, shown) : shown);
   };
   patch($("history"), game.recentRolls.slice(-historyRolls()).map(rollItem));
 }

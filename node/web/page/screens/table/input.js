@@ -69,7 +69,7 @@ function applyTool(toolName, name) {
     const isAsTapped = isKnownStake(name, stake) && stake <= roomOn(game, name);
     return isAsTapped || closedReason(game, name) ? placeBet(name, stake) : openBetSheet(name);
   }
-  return Object.keys(stakes).some((bet) => areaOf(bet) === name)
+  return Object.keys(stakes).some((bet) => areaOf(bet, game) === name)
     ? openMyBets()
     : toast(t("table.noBetHere"));
 }

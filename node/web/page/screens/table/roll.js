@@ -202,7 +202,7 @@ const firstShown = (...elements) => elements.find((element) => element?.offsetPa
  * @param {string} color
  */
 function chipOn(name, color) {
-  const isInLane = areaOf(name) !== name;
+  const isInLane = areaOf(name, game) !== name;
   const own = $(isInLane ? `lane-${name.split(" ")[1]}` : `bet-${name.replaceAll(" ", "-")}`);
   const line = $({ odds: "bet-pass", lay: "bet-dont" }[name] ?? "");
   const area = firstShown(own, line, $("more")) ?? $("felt");

@@ -14,6 +14,7 @@ import { toast } from "../../ui/dialog.js";
 import { $, h, keepUntranslated, patch } from "../../ui/dom.js";
 import { die } from "../../ui/icons.js";
 import { diceCount } from "../../verify/bets.js";
+import { facesOf, outcomeName } from "../../verify/manifest.js";
 import { drawHistory } from "./history.js";
 import { drawPlayers } from "./players.js";
 import {
@@ -155,9 +156,9 @@ function animateRoll(game, before) {
   const { shown, myThrow } = stage;
   const roll = game.earlyRoll ?? game.recentRolls.at(-1);
   const isStuck = game.connectionError || isHeldUp(game) || game.isInOtherTab;
-  if (shown.isOut && !isStuck) tumble(diceCount(game.game), game.rolling ? 0.5 : myThrow.aim);
+  if (shown.isOut && !isStuck) tumble(diceCount(game), game.rolling ? 0.5 : myThrow.aim);
   else if (!shown.isOut && shown.landed > before.landed && roll) {
-    land(roll.dice);
+    land(facesOf(roll));
     revealOnLanding($("status"));
   } else stopTumbling();
 }
@@ -210,7 +211,7 @@ export function dial({ deadline, seconds }) {
 function drawDice(game) {
   const { shown, hand } = stage;
   const roll = shown.isOut ? null : (game.earlyRoll ?? game.recentRolls.at(-1));
-  const dice = roll?.dice ?? Array(diceCount(game.game)).fill(0);
+  const dice = roll ? facesOf(roll) : Array(diceCount(game)).fill(0);
   const heat = Math.min(1, Math.max(0, hand - HOT_ROLLS + 1) / (HOTTEST_ROLLS - HOT_ROLLS + 1));
   // The page knows only the recent rolls, and the hand may have begun before them.
   const mayBeLonger = hand === game.recentRolls.length && hand < game.view.rolls;
@@ -222,7 +223,7 @@ function drawDice(game) {
     heat > 0 && !game.view.match && h("b.heat", t(hotKey, { count: hand })),
   );
   const blank = shown.isOut ? t("table.diceOut") : t("table.fairness.noRolls");
-  $("dice").setAttribute("aria-label", roll ? formatList(dice) : blank);
+  $("dice").setAttribute("aria-label", roll ? outcomeName(roll) || formatList(dice) : blank);
 }
 
 /**
