@@ -185,6 +185,8 @@ def check_pure(module: Module) -> Iterator[str]:
     for name in imported_names(module):
         if name.startswith("node.texts."):
             continue  # It reads only the package's own catalog, and no state depends on words.
+        if name.startswith("node.game_packages."):
+            continue  # It only imports rules, which must then match the table's manifest.
         top = name.partition(".")[0]
         if top in IMPURE or (top in PACKAGES and not is_pure(PurePosixPath(*name.split(".")))):
             yield f"imports {name} into pure code"

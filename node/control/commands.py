@@ -221,9 +221,14 @@ def parse_line(
     """
     if len(line) > LINE_CHARS_MAX:
         return _too_long(line)
-    words, rules = line.lower().split(), view.current_rules(rules)
-    if view.session >= 0 and view.own.seated and _is_plain_bet(words, rules):
+    rules = view.current_rules(rules)
+    if view.session >= 0 and view.own.seated and _is_plain_bet(line.lower().split(), rules):
         return _parse_bet(tokenize(line), view, rules, is_terminal=is_terminal)
+    return _parse_command(line, view, rules, is_terminal=is_terminal)
+
+
+def _parse_command(line: str, view: TableView, rules: GameRules, *, is_terminal: bool) -> Command:
+    words = line.lower().split()
     if not (is_terminal or _TERMINAL_WORDS.isdisjoint(words[:1])):
         return not_playable(line)
     if words[:1] == ["agree"]:

@@ -5,7 +5,7 @@ enough to show and to check rolls without the package, but never replaces the pa
 """
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Hashable, Iterator, Sequence
 from functools import cache, lru_cache, partial
 from itertools import combinations_with_replacement, product
 from typing import Annotated
@@ -95,7 +95,8 @@ def manifest_of(rules: GameRules, version: str) -> Manifest:
     outcomes = tuple(map(Outcome, rules.outcome_names, rules.outcome_weights, strict=True))
     _check_outcomes(outcomes)
     dice = _dice_count(rules)
-    kinds = tuple(_kind_of(rules, kind) for kind in sorted({key.kind for key in rules.bet_keys}))
+    kind_numbers = dict.fromkeys(key.kind for key in rules.bet_keys)
+    kinds = tuple(_kind_of(rules, kind) for kind in sorted(kind_numbers))
     rolls = _outcomes_of_rolls(rules, dice) if dice else b""
     described = Manifest(rules.name, version, encode(rules.options), dice, rolls, outcomes, kinds)
     manifest = decode_manifest(encode(described))
@@ -196,8 +197,12 @@ def decode_manifest(data: bytes) -> Manifest:
     return manifest
 
 
+def _has_repeats(items: Sequence[Hashable]) -> bool:
+    return len(dict.fromkeys(items)) < len(items)
+
+
 def _check_outcomes(outcomes: Sequence[Outcome]) -> None:
-    if not 2 <= len({each.name for each in outcomes}) == len(outcomes) <= OUTCOMES_MAX:
+    if not 2 <= len(outcomes) <= OUTCOMES_MAX or _has_repeats([each.name for each in outcomes]):
         raise ManifestError(f"it needs 2 to {OUTCOMES_MAX} outcomes with different names")
     weights = [each.weight for each in outcomes]
     if any(type(each) is not int or each < 1 for each in weights) or sum(weights) > WEIGHTS_MAX:
@@ -209,8 +214,7 @@ def _check_outcomes(outcomes: Sequence[Outcome]) -> None:
 def _check_bets(manifest: Manifest) -> None:
     keys = [(kind.kind, bet.number) for kind in manifest.kinds for bet in kind.bets]
     names = [bet.name for kind in manifest.kinds for bet in kind.bets]
-    kinds = {kind.kind for kind in manifest.kinds}
-    if not len({*keys}) == len({*names}) == len(names) or len(kinds) < len(manifest.kinds):
+    if any(map(_has_repeats, (keys, names, [kind.kind for kind in manifest.kinds]))):
         raise ManifestError("two of its bets have the same name or key")
     for name in names:
         # Every JavaScript object has a member `constructor`, and the page keeps stakes in objects.

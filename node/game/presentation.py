@@ -5,7 +5,7 @@ from typing import NamedTuple
 
 from node.game.felt import BettingArea, BoxLabel, Combination, static_box_labels
 from node.game.rules import BetKey, Bets, Board, GameRules
-from node.texts import Text, Wording
+from node.texts import Text, TextValue, Wording
 
 
 class NetRange(NamedTuple):
@@ -32,6 +32,13 @@ class Presentation:
     def terms(self, rules: GameRules) -> tuple[Text, ...]:
         """Return labels for the house options that a table's summary mentions."""
         return ()
+
+    def entry_problem(self, option: str, text: str, values: Mapping[str, TextValue]) -> Text | None:
+        """Return why the form's `text` is invalid for an option with a format of its own, or None.
+
+        `values` describe the form's field, for the message.
+        """
+        return None
 
     def rules_in_hand(self, rules: GameRules, hand: int) -> GameRules:
         """Return the rules of `hand` (from 1) of a match."""

@@ -14,12 +14,10 @@ import msgspec.inspect
 
 from node.errors import OperatorError, printable_line
 from node.game.craps.match import is_in_effect, stake_in_hand, validate_last_stake
-from node.game.craps.params import MULTIPLE_MAX, MULTIPLE_SCALE
 from node.game.options import StakeLimits, rule_help
 from node.game.params import GameParams, dice_text, encode_params
 from node.game.parsing import parse_amount
 from node.game.registry import (
-    DEFAULT_GAME,
     PRESETS,
     OnProgress,
     Preset,
@@ -297,7 +295,7 @@ def _validate_amounts(request: TableRequest) -> Text | None:
 
 def _validate_rules(game: str, entered: Mapping[str, str]) -> Text | None:
     """Check the form's odds and plain numbers, so that the page can translate their problems."""
-    bounds, formats = _bounds(game), game_named(game).formats
+    bounds = _bounds(game)
     for field in _fields(game):
         if field.choices or (text := entered.get(field.name)) is None:
             continue
@@ -306,9 +304,8 @@ def _validate_rules(game: str, entered: Mapping[str, str]) -> Text | None:
             "label": field.label,
             "value": printable_line(text[:VALUE_CHARS_MAX]),
         }
-        is_odds = (game, field.name) == (DEFAULT_GAME, "odds")
-        if is_odds and isinstance(formats[field.name].read(text), str):
-            return Text("invalid_odds", {**values, "max": MULTIPLE_MAX // MULTIPLE_SCALE})
+        if problem := presentation_of(game).entry_problem(field.name, text, values):
+            return problem
         if field.name in bounds:
             (low, high), number = bounds[field.name], parse_amount(text)
             if number is None or not low <= number <= high:

@@ -453,7 +453,9 @@ def admission() -> list[Golden]:
     )
     consent = Consent(terms, bytes(16), 1, (members[0].identity,), (example.descriptor,), accept)
     request = SignedRequest(join, 1)
-    answer = Answer(1, 3, "the table is full", (example.contact,), "join_lobby_full", ("Ann",), 4)
+    answer = Answer(
+        1, 3, "the table is full", (example.contact,), "join_lobby_full", ("Ann",), 4, b"a game"
+    )
     origin = Origin(example.chain_id, HEIGHT, example.block, NAMES[:2])
     fetch, chunk = Fetch(example.chain_id, 131_072), Chunk(Fetch(example.block, 0), b"a part")
     status = _cluster_status(terms, Entry.of(members[2]))
@@ -462,7 +464,7 @@ def admission() -> list[Golden]:
         (consent,), (request,), SECRET, (digest("golden", b"request"),), (answer,), 9, 1, 2, 1,
         digest("golden", b"checkpoint"), (fetch,), (chunk,), 1, digest("golden", b"other table"), 1,
         (status,), (digest("golden", b"void table"),), 1, NAMES[:1],
-        digest("golden", b"finished table"),
+        digest("golden", b"finished table"), digest("golden", b"game"),
     )  # fmt: skip
     entries = Entry.of(members[0]), Entry(members[3].identity, "Pia", guest=1)
     records: dict[str, msgspec.Struct] = {

@@ -7,13 +7,13 @@ from node.game.craps import felt, match, strategies
 from node.game.craps.board import POINT
 from node.game.craps.option_format import OPTION_FORMATS
 from node.game.craps.outlook import outlook
-from node.game.craps.params import CrapsParams
+from node.game.craps.params import MULTIPLE_MAX, MULTIPLE_SCALE, CrapsParams
 from node.game.craps.rules import GAME_NAME, CrapsRules, load_rules
 from node.game.definition import Game
 from node.game.felt import BettingArea, BoxLabel, Combination
 from node.game.presentation import NetRange, Presentation
 from node.game.rules import BetKey, Bets, Board, GameRules
-from node.texts import Text, Wording
+from node.texts import Text, TextValue, Wording
 
 
 def _craps(rules: GameRules) -> CrapsRules:
@@ -36,6 +36,12 @@ class CrapsPresentation(Presentation):
     def terms(self, rules: GameRules) -> tuple[Text, ...]:
         odds = OPTION_FORMATS["odds"].show(_craps(rules).params.odds)
         return (Text("terms_odds", {"odds": odds}),)
+
+    @override
+    def entry_problem(self, option: str, text: str, values: Mapping[str, TextValue]) -> Text | None:
+        if option == "odds" and isinstance(OPTION_FORMATS[option].read(text), str):
+            return Text("invalid_odds", {**values, "max": MULTIPLE_MAX // MULTIPLE_SCALE})
+        return None
 
     @override
     def rules_in_hand(self, rules: GameRules, hand: int) -> GameRules:

@@ -45,7 +45,7 @@ def test_table_parameters_with_omitted_fields_are_rejected_as_non_canonical() ->
         {"operations_per_block": 0},
         {"bets_per_seat": 257},
         {"betting_max_ms": 86_400_001},
-        {"rules": bytes(2_049)},
+        {"rules": bytes(10_241)},
     ],
 )
 def test_table_parameters_out_of_bounds_fail_to_decode(changes: dict[str, object]) -> None:

@@ -10,13 +10,11 @@ from pathlib import Path, PurePosixPath
 import pytest
 
 ROOT = Path(__file__).parents[3]
-REGISTRIES = ("node/game/registry.py", "node/bots/strategies/__init__.py")
-"""The modules that list all games, so that no other module has to import them."""
+REGISTRIES = ("node/game/registry.py",)
+"""The module that lists all games, so that no other module has to import them."""
 GAME_SPECIFIC = (
     "node/game/craps",
     "node/game/sicbo",
-    "node/bots/strategies/craps.py",
-    "node/bots/strategies/sicbo.py",
     "node/views/calls.py",  # Only craps has matches, whose calls are about the point.
     "node/web/state/feed.py",  # The web UI shows the puck.
 )
@@ -61,6 +59,8 @@ def game_imports(source: str) -> Iterator[str]:
         if isinstance(node, ast.ImportFrom):
             names = [f"{node.module}.{alias.name}" for alias in node.names]
         for name in names:
+            if name.startswith("node.game.craps.match."):
+                continue  # A match is a format of the table, which only craps has.
             if re.match(r"node\.(?:game|strategies)\.(?:craps|sicbo)\b", name):
                 yield name
 
@@ -83,6 +83,6 @@ def test_game_term_and_import_detectors_match_known_examples() -> None:
 
 
 def test_game_term_and_import_detectors_flag_the_craps_modules() -> None:
-    for path in ("node/game/craps/rules.py", "node/bots/strategies/craps.py"):
+    for path in ("node/game/craps/rules.py", "node/game/craps/strategies.py"):
         source = (ROOT / path).read_text(encoding="utf-8")
         assert [*game_terms(source), *game_imports(source)]

@@ -223,4 +223,4 @@ def tiny_game(params: bytes) -> TinyGame:
     return _RULES
 
 
-GAMES = {GAME: Game(GAME, TinyGame.name, NoOptions, tiny_game)}
+GAMES = {GAME: Game(TinyGame.name, NoOptions, tiny_game, number=GAME)}

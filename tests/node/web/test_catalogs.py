@@ -56,7 +56,11 @@ def translation_problems(english: Catalog, translation: Catalog, tag: str) -> It
             expected |= {base + form: (original, counts) for form, counts in forms.items()}
         elif not PLURAL_SUFFIX.search(key):
             expected[key] = original, None
-    expected = {key: each for key, each in expected.items() if not key.startswith("english.")}
+    expected = {
+        key: each
+        for key, each in expected.items()
+        if not key.startswith(("english.", "drawn.english."))
+    }
     yield from (f"{key} is unused" for key in translation if key not in expected)
     for key, (original, counts) in expected.items():
         if not (message := translation.get(key)):
