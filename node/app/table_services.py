@@ -7,11 +7,12 @@ import msgspec
 import trio
 
 from node.app.listing import Listing
-from node.bots.player import Bot, agree_to_offers
+from node.bots.player import Bot
 from node.bots.strategies import find_strategy, is_strategy_file, strategies_of
 from node.bots.strategies.moves import Strategy
 from node.bots.strategies.user_file import StrategyError
 from node.control.control import Control
+from node.control.next_game import agree_to_offers
 from node.errors import unwrap_operator_error
 from node.game.rules import GameRules
 from node.lifecycle.node import Node

@@ -18,6 +18,7 @@ from typing import Protocol, assert_never
 import trio
 
 from consensus.crypto.signing import SigningKey, verify
+from consensus.light_client import FinalHeader
 from consensus.protocol.effects import (
     Committed,
     Halt,
@@ -48,6 +49,7 @@ from node.replica.membership import MEMBER_OPERATIONS, genesis_members
 from node.replica.mempool import AnyOperation
 from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica, Setup
+from node.replica.state import ChainState
 from node.runtime.departure import Departure
 from node.runtime.events import (
     ActionsExecuted,
@@ -214,7 +216,9 @@ class ProtocolRuntime:
         """The block finalized last. The journal may not have its certificate yet."""
         self.replica = replica
         self.recent_blocks = RecentBlocks()
-        replica.on_final = self.recent_blocks.add
+        self.on_block: Callable[[Committed, ChainState], None] = lambda _block, _state: None
+        """Called with each final block and the state after it, before any client hears of it."""
+        replica.on_final = self._on_final
         self._resume = resume
         self._is_restart_due = is_restart_due
         self._on_sync = on_sync
@@ -608,7 +612,7 @@ class ProtocolRuntime:
         assert self._resume is not None, "restarting the replica requires a resume function"
         self.flush()
         self.replica = self._resume()
-        self.replica.on_final = self.recent_blocks.add
+        self.replica.on_final = self._on_final
         self._guest_actions.requeue()
         self.sync_members()
         return self.replica.start(now) + self._report_links(now)
@@ -627,6 +631,10 @@ class ProtocolRuntime:
     def _is_idle(self) -> bool:
         """True if nothing is in progress that a restart of the replica would interrupt."""
         return self.replica.is_quiet and not (len(self.submissions) or self._guest_actions.queued)
+
+    def _on_final(self, block: Committed, state: ChainState, seal: FinalHeader | None) -> None:
+        self.recent_blocks.add(block, state, seal)
+        self.on_block(block, state)
 
     def _on_block_executed(self, executed: BlockExecuted) -> None:
         """Update statistics, recent rolls and membership for an executed block, and publish it."""

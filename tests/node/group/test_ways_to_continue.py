@@ -8,7 +8,8 @@ import trio
 from msgspec.structs import replace
 
 from consensus.protocol.messages import FrameType
-from node.bots.player import Bot, agree_to_offers
+from node.bots.player import Bot
+from node.control.next_game import agree_to_offers
 from node.control.requests import NextGame, RemovePlayer
 from node.errors import OperatorError
 from node.game.params import encode_params
