@@ -13,8 +13,9 @@ duration of a block, and yields a `Player` for each node. These rules apply to a
 - Several tasks may use a `Player` or a `Session` at once.
 - Every call can be cancelled. An operation that was already submitted may still take effect.
 - A call that needs the table raises `NoTableError` once the game is over or the node has stopped.
-- A call that has waited for 30 seconds without a quorum raises `OperatorError`, which names the
-  validators without a link. The node keeps running, and its operation may still take effect.
+- A call raises `OperatorError` with the node's diagnosis if the table is stalled for 30 seconds, or
+  if nothing becomes final for that long while the call's action is pending. The node keeps running,
+  and the action may still take effect. A table that only waits for a player is not stalled.
 
 At a table, a node sets the root logger's level to at most `INFO`. It copies the log of the whole
 process to `node.log` in its data directory.

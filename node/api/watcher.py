@@ -1,13 +1,13 @@
-"""Follow a node's table, and end the API's waits when that table closes or has no quorum."""
+"""Follow a node's table, and end the API's waits when that table closes or stalls."""
 
-import math
-from collections.abc import Callable, Iterator
-from contextlib import contextmanager, suppress
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass
 from weakref import WeakValueDictionary
 
 import trio
 
+from node.api.stalls import CHECK_SECONDS, StallGuard
 from node.control.control import Control
 from node.errors import ErrorCode, NodeEndedError, NoTableError, OperatorError
 from node.game.receipts import Receipt, ReceiptCode, RollResult, receipt_text
@@ -16,11 +16,8 @@ from node.lifecycle.open_table import OpenTable
 from node.replica.effects import BlockExecuted
 from node.replica.mempool import AnyOperation
 from node.runtime.events import VIEW_EVENTS, Subscription
-from node.runtime.reporting import absent_validators
 from node.watched import Watched
 
-STALL_SECONDS = 30
-"""How long a call waits at a table without a quorum. A validator can restart in less."""
 CATCH_UP_POLL_SECONDS = 0.05
 """No event reports that a node has caught up, so a node that is starting checks this often."""
 
@@ -47,8 +44,7 @@ class TableWatcher:
         self._table: OpenTable | None = None  # Set once the node has caught up.
         self._changes = Watched(0)
         self._is_closed = False
-        self._missing = ""  # Names the absent validators, while there is no quorum.
-        self._waits: list[trio.CancelScope] = []
+        self._stalls = StallGuard()
         self._rolls = WeakValueDictionary[tuple[int, int], AwaitedRoll]()
 
     async def run(self) -> None:
@@ -71,19 +67,13 @@ class TableWatcher:
         has_ended = replica.final.membership.has_ended
         if replica.player is not None and (has_ended or replica.is_caught_up):
             self._table = table
-        shortfall, offline, elsewhere = absent_validators(runtime)
-        states = ("not connected", offline), ("not at this table", elsewhere)
-        absent = "; ".join(f"{state}: {', '.join(names)}" for state, names in states if names)
-        had_quorum, self._missing = not self._missing, absent if shortfall else ""
-        if had_quorum != (not shortfall):
-            for wait in self._waits:
-                wait.deadline = self._deadline()
+        self._stalls.check(runtime)
         self.height = replica.final.height
         self._changes.set(self._changes.value + 1)
 
     async def _handle_events(self, events: Subscription) -> None:
         """Wait for an event, and store the awaited rolls that are in the queued ones."""
-        seconds = CATCH_UP_POLL_SECONDS if self._table is None else math.inf
+        seconds = CATCH_UP_POLL_SECONDS if self._table is None else CHECK_SECONDS
         with trio.move_on_after(seconds), suppress(NodeEndedError):
             for event in (await events.receive(), *events.drain()):
                 for roll in event.result.rolls if isinstance(event, BlockExecuted) else ():
@@ -110,10 +100,10 @@ class TableWatcher:
 
         Raises:
             NoTableError: The node has stopped, or the game is over.
-            OperatorError: The table has had no quorum for `STALL_SECONDS`.
+            OperatorError: The table has been stalled for `STALL_SECONDS`.
         """
         await trio.lowlevel.checkpoint()
-        with self._unless_stalled():
+        with self._stalls.limit():
             while not condition():
                 if self._is_closed:
                     raise NoTableError("the node has stopped", ErrorCode.NODE_ENDED)
@@ -124,29 +114,10 @@ class TableWatcher:
     async def submit(self, *operations: AnyOperation) -> list[Receipt]:
         """Return the receipt of each operation once it is refused or final. Raises as `wait`."""
         await self.table()
-        with self._unless_stalled():
+        with self._stalls.limit(is_submission=True):
             # Each `Control` has its own rate limit, so a thousand sessions can act at once.
             receipts = [each.receipt for each in await Control(self.node).submit(operations)]
         for receipt in receipts:
             if receipt.code == ReceiptCode.GAME_OVER:
                 raise NoTableError(receipt_text(receipt))
         return receipts
-
-    def _deadline(self) -> float:
-        return trio.current_time() + STALL_SECONDS if self._missing else math.inf
-
-    @contextmanager
-    def _unless_stalled(self) -> Iterator[None]:
-        """End a block with `OperatorError` once it has waited `STALL_SECONDS` for a quorum."""
-        with trio.CancelScope(deadline=self._deadline()) as wait:
-            self._waits.append(wait)
-            try:
-                yield
-            finally:
-                self._waits.remove(wait)
-        if wait.cancelled_caught:
-            raise OperatorError(
-                f"the table has had no quorum for {STALL_SECONDS} s: it cannot go on before more "
-                f"validators are back ({self._missing})",
-                ErrorCode.UNAVAILABLE,
-            )

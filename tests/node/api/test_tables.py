@@ -24,7 +24,7 @@ from node.api import (
     join_table,
     local_table,
 )
-from node.api.watcher import STALL_SECONDS
+from node.api.stalls import STALL_SECONDS
 from node.storage.config import DEFAULT_LISTEN, DataDir, read_config
 from tests.fork_server import run_module
 from tests.harness.ports import free_address, free_ports, occupy, on_host_of
