@@ -34,7 +34,7 @@ def offers_in(group: str) -> Mapping[str, Sequence[Offer]]:
 
     found: dict[str, dict[str, Offer]] = {}
     for package in distributions():
-        with suppress(ValueError, TypeError):  # Its list of entry points is malformed.
+        with suppress(ValueError, TypeError):  # Its metadata is malformed.
             for entry_point in package.entry_points.select(group=group):
                 offer = Offer(package.name, package.version, entry_point)
                 # If a package is on the path twice, Python imports the first.

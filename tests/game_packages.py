@@ -110,6 +110,9 @@ class Model(Reference):
 GAME = Game(NAME, Options, load_rules)
 """
 )
+UNORDERED = DUEL.replace(
+    "0 if left > right else 1 if left < right else 2", "min(2, (left + right) % 6)"
+).replace("15, 15, 6", "1, 1, 4")
 
 
 def write_package(directory, name, source, version="1.0", package=""):

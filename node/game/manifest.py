@@ -214,7 +214,8 @@ def _check_outcomes(outcomes: Sequence[Outcome]) -> None:
 def _check_bets(manifest: Manifest) -> None:
     keys = [(kind.kind, bet.number) for kind in manifest.kinds for bet in kind.bets]
     names = [bet.name for kind in manifest.kinds for bet in kind.bets]
-    if any(map(_has_repeats, (keys, names, [kind.kind for kind in manifest.kinds]))):
+    kinds = [kind.kind for kind in manifest.kinds]
+    if _has_repeats(keys) or _has_repeats(names) or _has_repeats(kinds):
         raise ManifestError("two of its bets have the same name or key")
     for name in names:
         # Every JavaScript object has a member `constructor`, and the page keeps stakes in objects.

@@ -46,7 +46,7 @@ def _reason(error: Exception) -> str:
 
 def _checked_game(game: object, name: str) -> Game:
     if not isinstance(game, Game):
-        raise PackageError(f"its entry point is a {type(game).__name__}, not a Game")
+        raise PackageError(f"its entry point leads to a {type(game).__name__}, not to a Game")
     if game.number != PACKAGED or game.presets or game.load_version:
         raise PackageError("only a built-in game has a number, presets or load_version")
     if problem := validate_options(game):

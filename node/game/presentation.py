@@ -11,7 +11,7 @@ from node.texts import Text, TextValue, Wording
 class NetRange(NamedTuple):
     """The least and the most chips that a total wins, after vig and rake. A loss is negative.
 
-    They differ if a bet depends on the dice that make the total, as a hardway does.
+    They differ if a bet depends on the dice that make the total.
     """
 
     worst: int

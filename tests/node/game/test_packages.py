@@ -29,7 +29,7 @@ from node.game.registry import (
 from node.settings.new_table import TableRequest, parse_form, table_form
 from node.settings.table_rules import parse_params
 from node.views.fairness import chi_square, chi_square_tail
-from tests.game_packages import DUEL, ROULETTE, WHEEL, installed, write_package
+from tests.game_packages import DUEL, ROULETTE, UNORDERED, WHEEL, installed, write_package
 from tests.node.view_fixtures import TABLE
 
 MANY_BETS = '{n: line(f"the very long name of bet {n}", Odds(1, 1), 0) for n in range(256)}'
@@ -37,7 +37,7 @@ BROKEN = {
     "import": ("import nothing_like_this", "No module named"),
     "exit": ("raise SystemExit(3)", "SystemExit(3)"),
     "syntax": ("def (", "SyntaxError"),
-    "no record": ("GAME = 5", "is a int, not a Game"),
+    "no record": ("GAME = 5", "a int, not to a Game"),
     "other name": (WHEEL.replace('"wheel"', '"whee"'), "must have the same name"),
     "number": (WHEEL.replace("title=", "number=1, title="), "only a built-in game"),
     "load": (WHEEL.replace("places = ", "places = 1 / 0 or "), "ZeroDivisionError"),
@@ -153,16 +153,13 @@ def test_forged_manifest_is_invalid(tmp_path, change):
     assert rules_of_table(params).startswith("invalid game choice")
 
 
-SUM = DUEL.replace("0 if left > right else 1 if left < right else 2", "min(2, (left + right) % 6)")
-
-
 @pytest.mark.parametrize(
     ("name", "source", "listed"),
     [
         ("wheel", WHEEL, 0),
         ("roulette", ROULETTE, 0),
         ("duel", DUEL, 36),
-        ("duel", SUM.replace("15, 15, 6", "1, 1, 4"), 21),
+        ("duel", UNORDERED, 21),
     ],
     ids=["wheel", "roulette", "ordered dice", "unordered dice"],
 )

@@ -18,6 +18,8 @@ GAME_SPECIFIC = (
     "node/views/calls.py",  # Only craps has matches, whose calls are about the point.
     "node/web/state/feed.py",  # The web UI shows the puck.
 )
+MATCHES = "node.game.craps.match"
+"""Shared code may import this, because a match is a format of the table that only craps has."""
 GAME_TERMS = re.compile(
     r"\b(?:craps|crapless|puck|come-?outs?|seven-?outs?|hardways?|line bets?|pass lines?"
     r"|don'?t pass|dont|point ?on|points? is|makes? (?:a|the) point"
@@ -48,6 +50,8 @@ def game_terms(source: str) -> Iterator[str]:
     for token in tokenize.generate_tokens(io.StringIO(source).readline):
         # Split names at underscores, so that `puck_width` matches. "BitCraps" does not match.
         text = token.string.replace("_", " ") if token.type == tokenize.NAME else token.string
+        if token.line.startswith(f"from {MATCHES} import "):
+            continue
         for match in GAME_TERMS.finditer(ALLOWED_PHRASES.sub("", text)):
             yield f"line {token.start[0]}: {match.group()}"
 
@@ -59,8 +63,8 @@ def game_imports(source: str) -> Iterator[str]:
         if isinstance(node, ast.ImportFrom):
             names = [f"{node.module}.{alias.name}" for alias in node.names]
         for name in names:
-            if name.startswith("node.game.craps.match."):
-                continue  # A match is a format of the table, which only craps has.
+            if name.startswith(f"{MATCHES}."):
+                continue
             if re.match(r"node\.(?:game|strategies)\.(?:craps|sicbo)\b", name):
                 yield name
 

@@ -60,6 +60,11 @@ def reader(environment):
         yield InstalledReader(environment, stack)
 
 
+def agree(terminal):
+    terminal.read("Type `ready`")
+    terminal.type("ready")
+
+
 def seat_phone(visit, host, name):
     link = host.read(r":\d+/#invite=\S+(?=\s)")
     phone = ask_for_seat(visit(f"http://127.0.0.1{link}"), name)
@@ -99,7 +104,9 @@ def test_example_is_installed_simulated_played_and_removed(environment, reader, 
     for name in "Anna", "Carla":
         reader.add_player(name)
     assert re.search(r"limits +5-500", reader.run("Anna", rules))
-    assert reader.run("Anna", odds).count("2.7027 %") == 42  # Each bet loses 1/37 of its stake.
+    assert (
+        len(re.findall(r":1 +2.7027 %", reader.run("Anna", odds))) == 42
+    )  # Each bet loses 1/37 of its stake.
     assert re.search(r"flat .*\nrandom ", reader.run("Anna", simulate))
     assert "2 nodes agree" in reader.run("Anna", demo)
     shutil.copy(project / "faults.toml", environment.directory)
@@ -119,7 +126,8 @@ def test_example_is_installed_simulated_played_and_removed(environment, reader, 
     )
     terminal.read(pocket)
     terminal.type("end game")
-    expect(phone.locator("body")).to_contain_text("Download CSV")
+    phone.get_by_role("button", name="Ledger and charts").click()
+    expect(phone.get_by_role("img", name=f"{pocket}: rolled 1, expected 0.0")).to_be_visible()
     terminal.process.terminate()
     terminal.process.wait()
     reader.run("Anna", "bitcraps prove --roll 1 --out roll.proof")
@@ -156,7 +164,9 @@ def test_computer_with_another_edition_is_told_before_it_joins(reader, seats):
     reader.add_player(other, "wheel", WHEEL.replace("Odds(2, 1)", "Odds(3, 2)"))
     reader.add_player(same, "wheel", WHEEL)
     terminal = reader.start(host, f"bitcraps host --game wheel --seats {seats} {QUICK}")
-    terminal.type("invite")
+    if seats == 1:
+        terminal.read("[Tt]ype `sit`")
+        terminal.type("invite")
     invite = terminal.read(r"bitcraps\d+:\S+(?=\s)")
     reader.start(lacking, f"bitcraps join {invite}").read("wheel 1.0, which is not installed")
     reader.start(other, f"bitcraps join {invite}").read("has other bets or payouts")
@@ -164,6 +174,8 @@ def test_computer_with_another_edition_is_told_before_it_joins(reader, seats):
     assert terminal.read(f"{lacking}|{other}|{same}") == same
     if seats == 1:
         terminal.type(f"admit {same}")
+    else:
+        agree(joined)
     joined.read("[Tt]ype `sit`")
 
 
@@ -172,6 +184,7 @@ def test_player_is_told_of_a_next_game_that_is_not_installed(reader):
     reader.add_player("Friend")
     host = reader.start("Owner", "bitcraps host --seats 2")
     friend = reader.start("Friend", f"bitcraps join {host.read(r'bitcraps\d+:\S+(?=\s)')}")
+    agree(friend)
     for terminal in host, friend:
         terminal.read("[Tt]ype `sit`")
         terminal.type("end game")
