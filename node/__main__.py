@@ -35,15 +35,14 @@ def main() -> None:
 def _load() -> None:
     """Set up the interpreter, and import the command that the arguments name."""
     import gc
-    import logging
 
+    from node.recording.log_routing import capture_libraries
     from node.system import use_utf8_streams
     from node.text_input import use_utf8_stdin
 
     use_utf8_streams()
     use_utf8_stdin()
-    # Discard log records until a node opens its log file, so they do not reach the user's terminal.
-    logging.getLogger().addHandler(logging.NullHandler())
+    capture_libraries()
     # Imports create many objects and little garbage, so collections during them only cost time
     # (`bench.startup`). Freezing keeps those objects out of all later collections too.
     gc.disable()

@@ -1,6 +1,7 @@
 """Pytest configuration for the whole suite: kinds and parts, Hypothesis, Chromium, options."""
 
 import gc
+import logging
 import os
 import re
 import signal
@@ -14,6 +15,7 @@ import trio
 from hypothesis import given, settings, strategies as st
 
 from node.network import upnp
+from node.recording.log_routing import capture_libraries
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE
 from tests.fork_server import fork_server
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
@@ -223,6 +225,16 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         action="store_true",
         help="regenerate golden files instead of comparing them; a change may break the protocol",
     )
+
+
+@pytest.fixture
+def captured_libraries(caplog: pytest.LogCaptureFixture) -> Iterator[None]:
+    """Route the log lines of libraries, as the `bitcraps` command does."""
+    with caplog.at_level(logging.INFO):
+        capture_libraries()
+        handler = logging.getLogger().handlers[-1]
+        yield
+        logging.getLogger().removeHandler(handler)
 
 
 @pytest.fixture

@@ -17,7 +17,7 @@ import gc
 import logging
 import os
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
-from contextlib import asynccontextmanager, suppress
+from contextlib import AbstractContextManager, asynccontextmanager, suppress
 from functools import partial
 from typing import TypeAlias
 
@@ -50,6 +50,7 @@ from node.lifecycle.open_table import MakeRuntime, OpenTable, node_log, open_tab
 from node.network.adapter import Adapter, bluetooth_notice
 from node.network.invite import Invite
 from node.network.public_url import NOT_PUBLIC, PublicOptions
+from node.recording.log_routing import logging_for
 from node.recording.quotes import LogQuotes
 from node.replica.genesis import NONCE_BYTES
 from node.results.result_store import ResultStore
@@ -238,6 +239,10 @@ class Node:
                         if not exists(self.data_dir.results):
                             system.remove(self.data_dir.version_mark)
                         system.remove_locked(lock, self.data_dir.root / LOCK_FILE)
+
+    def own_log(self) -> AbstractContextManager[None]:
+        """Return a context in which a client's task writes to this node's log, and no other."""
+        return logging_for(self._quotes)
 
     # Transitions.
 

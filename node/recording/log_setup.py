@@ -16,7 +16,7 @@ import shutil
 import sys
 import time
 from collections.abc import Iterator
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import closing, contextmanager, suppress
 from dataclasses import dataclass
 from datetime import UTC, datetime
 from functools import cached_property
@@ -26,6 +26,7 @@ from pathlib import Path
 from typing import override
 
 from node.errors import OperatorError, trying_to, unwrap_operator_error
+from node.recording.log_routing import routing_to
 from node.storage.config import APP_LOG_FILE, DataDir
 from node.storage.files import is_present, make_directory, require_regular, write_file
 from node.system import create_private, is_link, is_stderr_a_log, make_private
@@ -59,8 +60,6 @@ GROUPS_MAX = 256
 
 Beyond this limit, new messages are grouped only by their logger and format string.
 """
-PACKAGES = ("node", "transport")
-"""The loggers that may write at debug level. Libraries would log invites and tokens there."""
 _STDERR_DESCRIPTOR = 2
 _VARIABLE_PARTS = re.compile(
     r"\[[^]\[]*\]:\d+|(?<!\d)\d+(\.\d+){3}:\d+|\b(?=[a-f]*\d)[0-9a-f]{3,}\b"
@@ -326,49 +325,11 @@ def _is_standard_error(path: Path) -> bool:
 
 @contextmanager
 def handling(handler: logging.Handler, level: int, *, as_json: bool) -> Iterator[None]:
-    """Pass all records at `level` and above to `handler` during a `with` block, then close it.
-
-    Only `PACKAGES` pass records below `INFO`.
-    """
+    """Like `routing_to`, for records at `level` and above. Then close the handler."""
     handler.setFormatter(_Formatter(as_json=as_json))
     handler.setLevel(level)
-    handler.addFilter(_is_no_debug_line_of_a_library)
-    root = logging.getLogger()
-    levels = {root: max(level, logging.INFO)}
-    if level < logging.INFO:
-        levels |= {logging.getLogger(package): level for package in PACKAGES}
-    with ExitStack() as stack:
-        stack.callback(handler.close)
-        stack.callback(root.removeHandler, handler)
-        root.addHandler(handler)
-        for logger, wanted in levels.items():
-            stack.enter_context(_level_at_most(logger, wanted))
+    with closing(handler), routing_to(handler, lowers_level=True):
         yield
-
-
-def _is_no_debug_line_of_a_library(record: logging.LogRecord) -> bool:
-    return record.levelno >= logging.INFO or record.name.partition(".")[0] in PACKAGES
-
-
-_lowered: dict[logging.Logger, tuple[int, list[int]]] = {}
-"""For a logger in `_level_at_most`, its own level and the level that each open block needs."""
-
-
-@contextmanager
-def _level_at_most(logger: logging.Logger, level: int) -> Iterator[None]:
-    """Lower a logger's level for a block. The blocks of several nodes may end in any order."""
-    own, needed = _lowered.setdefault(logger, (logger.level, []))
-    needed.append(level)
-    logger.setLevel(min(level, logger.getEffectiveLevel()))
-    try:
-        yield
-    finally:
-        needed.remove(level)
-        logger.setLevel(own)
-        if needed:
-            logger.setLevel(min(*needed, logger.getEffectiveLevel()))
-        else:
-            del _lowered[logger]
 
 
 def log_failure(error: BaseException) -> None:

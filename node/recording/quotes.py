@@ -15,24 +15,21 @@ import re
 import time
 import traceback
 from collections.abc import Hashable, Iterator
-from contextlib import ExitStack, contextmanager
-from contextvars import ContextVar
+from contextlib import contextmanager
 from dataclasses import dataclass
 from typing import override
 
 from msgspec.structs import replace
 
 from node.errors import OperatorError, printable, without_secrets
-from node.recording.log_setup import PACKAGES, without_variable_parts
+from node.recording.log_routing import PACKAGES, logging_for, routing_to
+from node.recording.log_setup import without_variable_parts
 from node.recording.notes import OMITTED, QUOTE_CHARS_MAX, VALUES_MAX, Level, Logged, RecordNote
 from node.texts import Text, some_names, split_text
 from transport.base import LinkError
 
 LOGGERS = (*PACKAGES, "trio")
-"""The loggers that are quoted. Trio reports it when a listener cannot accept a connection.
-
-With a handler on the root logger, a program that embeds a node could not use `basicConfig`.
-"""
+"""The loggers that are quoted. Trio reports it when a listener cannot accept a connection."""
 RECORDED = {"is_recorded": True}
 """Pass this as `extra` to show a line at `INFO` level in `bitcraps log show`."""
 REPEAT_MS = 30_000
@@ -46,8 +43,6 @@ _COUNT_MAX = (1 << 32) - 1
 _CONVERSION = re.compile(r"%[-+.0-9]*[sdfr]")
 _FIELD_NAME = re.compile(r" \w+=$")
 _SYSTEM_ERRORS = frozenset(map(os.strerror, errno.errorcode))
-_COLLECTOR: ContextVar[LogQuotes] = ContextVar("collector")
-"""The collector of the node to which a task belongs. One process can run several nodes."""
 
 
 class Anonymous(str):
@@ -213,18 +208,14 @@ class LogQuotes(logging.Handler):
     @contextmanager
     def collecting(self) -> Iterator[None]:
         """Collect the lines of this task, and of the tasks that it starts, in a `with` block."""
-        with ExitStack() as stack:
-            stack.callback(_COLLECTOR.reset, _COLLECTOR.set(self))
-            for logger in map(logging.getLogger, LOGGERS):
-                logger.addHandler(self)
-                stack.callback(logger.removeHandler, self)
+        with logging_for(self), routing_to(self, lowers_level=False):
             yield
 
     @override
     def emit(self, record: logging.LogRecord) -> None:
-        """Count a line, unless it is routine or belongs to another node."""
+        """Count a line, unless it is routine or comes from a library that is not quoted."""
         is_wanted = record.levelno >= logging.WARNING or getattr(record, "is_recorded", False)
-        if not is_wanted or _COLLECTOR.get(self) is not self:
+        if not is_wanted or record.name.partition(".")[0] not in LOGGERS:
             return
         try:
             self._count(quote(record), _now_ms())

@@ -84,6 +84,7 @@ def test_line_of_any_size_gives_a_valid_note() -> None:
     assert quoted(" x=%s" * 50, *["y " * 5_000] * 50).text.endswith("…")
 
 
+@pytest.mark.usefixtures("captured_libraries")
 def test_only_warnings_and_marked_lines_are_collected(caplog: pytest.LogCaptureFixture) -> None:
     caplog.set_level(logging.INFO)
     with (collector := LogQuotes()).collecting():

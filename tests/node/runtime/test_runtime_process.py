@@ -116,7 +116,7 @@ def parse_logfmt(line: str) -> dict[str, str]:
 def test_every_line_is_logfmt_and_keeps_its_values(tmp_path: Path, text: str) -> None:
     logger = logging.Logger("a library")  # noqa: LOG001  (pytest must not capture a surrogate)
     with logging_to(tmp_path):
-        logger.addHandler(logging.getLogger().handlers[-1])
+        logger.addHandler(logging.getLogger("node").handlers[-1])
         logger.info("link up name=%s peer=%d", text, 1)
         logger.info("got %s", text)
         logger.info("set level=%s", text)
@@ -218,6 +218,7 @@ def test_json_log_has_a_field_for_each_key_value_pair(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("level", [logging.INFO, logging.DEBUG])
+@pytest.mark.usefixtures("captured_libraries")
 def test_debug_level_adds_no_lines_of_libraries(tmp_path: Path, level: int) -> None:
     (library := logging.getLogger("a talkative library")).setLevel(logging.DEBUG)
     with logging_to(tmp_path, level):
