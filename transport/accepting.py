@@ -12,6 +12,8 @@ from typing import override
 
 import trio
 
+from transport.forking import keep_from_forks
+
 BATCH_MAX = 128
 """The most connections that are accepted in one step. Each takes about 0.2 ms to set up."""
 
@@ -37,6 +39,7 @@ class BatchListener(trio.abc.Listener[trio.SocketStream]):
                 address and its connection, that is closed at once, for a fraction of the cost.
         """
         self._listener, self._room, self._turn, self._sheds = listener, room, turn, sheds
+        keep_from_forks(listener.socket)
         self._accepted = deque[trio.SocketStream]()
         self._is_behind = False
 

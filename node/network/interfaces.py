@@ -20,6 +20,7 @@ from node.errors import OperatorError
 from node.replica.genesis import ADDRESSES_MAX
 from transport.base import Address, parse_address
 from transport.features import ignore_closing_connections
+from transport.forking import keep_from_forks
 from transport.udp.sockets import local_address_for
 
 ADDRESS_POLL_SECONDS = 1
@@ -174,7 +175,7 @@ def hold_port(address: Address, *, was_used: bool) -> Iterator[None]:
     With `was_used`, connections that are still closing do not count as a use of the port. Raises
     `OSError` if the port is in use, or if the host is not an address of this machine.
     """
-    with socket.socket(address.family) as reservation:
+    with keep_from_forks(socket.socket(address.family)) as reservation:
         if was_used:
             ignore_closing_connections(reservation)
         reservation.bind(tuple(address))

@@ -20,6 +20,7 @@ from filelock import lock_descriptor, unlock_descriptor
 from consensus.encoding import DIGEST_BYTES, DecodeError, convert_as, decode_as, digest
 from node import system
 from node.errors import DirectoryInUseError, DiskError, FolderError, OperatorError, trying_to
+from transport.forking import keep_from_forks
 
 _NO_SUCH_PATH = errno.ENOENT, errno.ENOTDIR, errno.ELOOP, errno.ENAMETOOLONG, errno.EINVAL
 """The errors that show that a path names nothing. Windows reports an invalid name as EINVAL."""
@@ -354,7 +355,8 @@ def lock_data_dir(data_dir: Path, *, writes_pid: bool = True) -> IO[bytes]:
 
 
 def _open_lockable(path: Path) -> IO[bytes]:
-    return os.fdopen(system.open_private(path, os.O_RDWR | os.O_CREAT), "r+b", buffering=0)
+    descriptor = system.open_private(path, os.O_RDWR | os.O_CREAT)
+    return keep_from_forks(os.fdopen(descriptor, "r+b", buffering=0))
 
 
 def _try_lock(stream: IO[bytes], retries: int) -> bool:

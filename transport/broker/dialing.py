@@ -20,6 +20,7 @@ from transport.base import Address, LinkFault, LinkRefused
 from transport.broker.session import BrokerError, BrokerUrl, Obstacle
 from transport.dns import LOOKUP_TIMEOUT_SECONDS, NameLookupError, look_up
 from transport.endpoint import dial_first
+from transport.forking import keep_from_forks
 from transport.http import http_connection
 
 RESPONSE_TIMEOUT_SECONDS = 5
@@ -128,7 +129,9 @@ async def _dial_directly(address: Address) -> trio.SocketStream:
     async def attempt(found: Address) -> trio.SocketStream:
         try:
             with trio.move_on_after(RESPONSE_TIMEOUT_SECONDS):
-                return await trio.open_tcp_stream(*found)
+                stream = await trio.open_tcp_stream(*found)
+                keep_from_forks(stream.socket)
+                return stream
         except OSError as error:
             raise LinkRefused(LinkFault.BROKEN, describe(error)) from None
         raise LinkRefused(LinkFault.BROKEN, NO_RESPONSE)

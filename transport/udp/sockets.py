@@ -9,6 +9,7 @@ from contextlib import suppress
 import trio
 
 from transport import features
+from transport.forking import keep_from_forks
 from transport.udp.congestion import DATAGRAM_BYTES_MAX
 
 SocketAddress = tuple[str, int] | tuple[str, int, int, int]
@@ -46,7 +47,7 @@ class UdpSocket:
         Raises:
             OSError: The socket cannot be created, bound or connected.
         """
-        self._socket = socket.socket(family, socket.SOCK_DGRAM)
+        self._socket = keep_from_forks(socket.socket(family, socket.SOCK_DGRAM))
         self._is_connected = remote is not None
         self.refused = False
         """True once the remote host has reported that the port is closed (ICMP port
