@@ -59,14 +59,19 @@ class LobbyConsole:
         lobby = self._lobby = change.lobby
         if self._node.options.unattended is not None:  # It has no reader, and seats no computer.
             return
-        if lobby is not None and lobby.seats > 1 and lobby.invite not in {"", self._invite}:
-            self._invite = lobby.invite
-            print_invite(lobby.invite, qr=self._qr)
-            tell("Share this invite. Anyone who has it can join with `bitcraps join`.")
+        if lobby is not None and lobby.seats > 1:  # A lobby for one closes at once.
+            self.show_invite(lobby.invite)
         lines = [[str(change.progress)], *(self._describe(lobby) if lobby else ())]
         for line in lines:
             tell(" ".join(text for text in line if text and text not in self._sentences))
         self._sentences = {text for line in lines for text in line}
+
+    def show_invite(self, invite: str) -> None:
+        """Print an invite to standard output, unless it was the last one printed."""
+        if invite not in {"", self._invite}:
+            self._invite = invite
+            print_invite(invite, qr=self._qr)
+            tell("Share this invite. Anyone who has it can join with `bitcraps join`.")
 
     def _describe(self, lobby: LobbyView) -> list[list[str]]:
         """Return the text that describes the lobby, as a list of sentences for each output line.

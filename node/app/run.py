@@ -80,7 +80,8 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         page_port: Serve the page on this loopback port, or on any if it is 0.
         guests: Whether to serve players who have only a browser.
         metrics: The address for `/metrics` and `/health`.
-        qr: Print a lobby's invite as a QR code too.
+        qr: Print the invite as a QR code too.
+        prints_invite: Print the invite once the table runs, because no lobby waits for players.
         how_to_start: The words shown to a host before "to begin when everyone is here".
     """
 
@@ -91,6 +92,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     guests: bool = False
     metrics: Address | None = None
     qr: bool = False
+    prints_invite: bool = False
     how_to_start: str = "Type `start`"
 
     @property
@@ -176,7 +178,9 @@ async def run_node(
             await node.stage.wait_for(lambda stage: isinstance(stage, Starting | AtTable | Stopped))
             lobby.cancel_scope.cancel()
         with suppress(NoTableError):  # The node reports the reason itself.
-            await node.at_table()
+            table = await node.at_table()
+            if options.prints_invite:
+                console.show_invite(table.group.link)
             if at_table is not None:
                 nursery.start_soon(at_table)
             await _start_servers(node, servers, options, nursery)

@@ -201,7 +201,7 @@ def host(
         )
         params = decode_params(plan.params) if isinstance(plan, NewTable) else params_of(plan)
         check_strategy(valid_rules(params), options.bot.strategy if options.bot else None)
-    options = replace(options, qr=qr)
+    options = replace(options, qr=qr, prints_invite=seats == 1)
     if not options.is_interactive:
         options = replace(options, how_to_start=f"Run {command_text(data_dir, 'play -c start')}")
 
