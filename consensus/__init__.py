@@ -14,3 +14,6 @@ else:
     # Loaded on first use, so that a command which needs only the encoding starts faster.
     def __getattr__(name: str) -> object:
         return getattr(import_module("consensus.api"), name)
+
+    def __dir__() -> list[str]:
+        return [*{*globals(), *__getattr__("__all__")}]

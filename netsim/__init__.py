@@ -17,3 +17,6 @@ else:
         from importlib import import_module
 
         return getattr(import_module("netsim.api"), name)
+
+    def __dir__() -> list[str]:
+        return [*{*globals(), *__getattr__("__all__")}]

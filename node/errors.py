@@ -9,6 +9,7 @@ import unicodedata
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from typing import override
 
 from node.system import quote_path
 from node.texts import Text, Wording, as_clause
@@ -66,6 +67,15 @@ class OperatorError(Exception):
         self.wording, self.code = wording, code
         separator = "; " if ": " in message else ": "
         self.terminal_text = message + separator + hint if hint else message
+
+    @override
+    def __reduce__(self) -> tuple[object, ...]:
+        """Support `pickle`, which would otherwise pass the message to a subclass's constructor."""
+        return _restore_error, (type(self), *self.args), vars(self)
+
+
+def _restore_error(kind: type[OperatorError], *args: object) -> OperatorError:
+    return kind.__new__(kind, *args)
 
 
 class RemovedError(OperatorError):

@@ -17,21 +17,39 @@ duration of a block, and yields a `Player` for each node. These rules apply to a
   if nothing becomes final for that long while the call's action is pending. The node keeps running,
   and the action may still take effect. A table that only waits for a player is not stalled.
 
-At a table, a node sets the root logger's level to at most `INFO`. It copies the log of the whole
-process to `node.log` in its data directory.
+A node changes only the loggers `node` and `transport`, and writes only its own lines to `node.log`.
+Your handlers get its lines at the levels that you have set. A process that you fork inherits
+neither the node's lock nor its port, and cannot use the node. All errors support `pickle`.
 """
 
-from node.api.events import BetPlaced, DiceRolled, Payout
+from node.api.events import BetPlaced, DiceRolled, Payout, TableEvent
 from node.api.player import Player
 from node.api.session import RefusedError, Session
 from node.api.tables import host_table, join_table, local_table
-from node.errors import NoTableError, OperatorError
+from node.errors import ErrorCode, NoTableError, OperatorError
 from node.runtime.events import EventsDropped
 from node.runtime.statistics import RuntimeStatistics
-from node.views.table import TableView
+from node.texts import Text
+from node.views.lobby import AddressView, JoinRequestView, PhoneStart
+from node.views.next_game import NextGameView, OfferView
+from node.views.table import (
+    BetView,
+    MatchView,
+    MotionView,
+    PayoutView,
+    PlayerView,
+    RollView,
+    SessionView,
+    TableView,
+    TopWin,
+)
+from node.views.unapproved import UnapprovedComputer
 
 __all__ = [  # noqa: RUF022  (the reference has this order)
     "host_table", "join_table", "local_table", "Player", "Session",
     "BetPlaced", "DiceRolled", "Payout", "EventsDropped", "RuntimeStatistics", "TableView",
-    "RefusedError", "NoTableError", "OperatorError",
+    "RefusedError", "NoTableError", "OperatorError", "ErrorCode", "TableEvent",
+    "PlayerView", "BetView", "SessionView", "RollView", "PayoutView", "TopWin", "MatchView",
+    "MotionView", "JoinRequestView", "UnapprovedComputer", "NextGameView", "OfferView",
+    "PhoneStart", "AddressView", "Text",
 ]  # fmt: skip

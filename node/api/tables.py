@@ -4,7 +4,6 @@ import os
 from collections.abc import AsyncIterator, Callable, Mapping
 from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
-from pathlib import Path
 
 import trio
 
@@ -24,7 +23,7 @@ from node.results.stored_games import current_game
 from node.settings.new_table import default_table_name
 from node.settings.table_rules import change_params, parse_params
 from node.storage.config import Config, DataDir
-from node.storage.folder import check_folder, kept_or_temporary
+from node.storage.folder import check_folder, kept_or_temporary, resolve_folder
 from node.storage.player import player_config
 from node.storage.table_file import Table
 from transport.base import parse_address
@@ -55,8 +54,8 @@ async def host_table(
         seats: The number of nodes that start the game, including this one, from 1 to 16.
         rules: The changes to the default rules, such as `{"max_sessions": 10}`. The names are
             `game`, `buy_in`, `bank`, and those that `bitcraps rules` lists.
-        data_dir: The directory for the player's keys and tables. By default, the node has a
-            temporary directory, which is deleted when the block ends.
+        data_dir: The directory for the player's keys and tables, as for `--data`. By default, the
+            node has a temporary directory, which is deleted when the block ends.
         listen: The node's address as `HOST:PORT`, where port 0 is any free port. By default, only
             this computer can join. `0.0.0.0:0` lets other computers join.
 
@@ -64,6 +63,7 @@ async def host_table(
         OperatorError: An argument is invalid, the directory is in use, its unfinished game has
             other rules, or the node has failed.
     """
+    _require_trio()
     params = await _encode_rules(rules or {}, seats)
 
     def host(node: Node, config: Config) -> None:
@@ -119,6 +119,7 @@ async def join_table(
         OperatorError: An argument is invalid, the directory is in use, the inviter is unreachable
             or refuses, or the node has failed.
     """
+    _require_trio()
     parsed = parse_invite(invite)
     addresses = map(parse_address, parsed.addresses)
     if listen is None and not parsed.relays and all(each.is_loopback for each in addresses):
@@ -154,6 +155,14 @@ async def local_table(
         others = [await _admitted_player(watcher) for watcher in watchers]
         await host.view()  # It waits until the host's table runs too.
         yield (host, *others)
+
+
+def _require_trio() -> None:
+    if not trio.lowlevel.in_trio_task():
+        raise RuntimeError(
+            "a BitCraps node needs trio: start your function with `trio.run`. Under asyncio, do "
+            "that in a thread, as docs/examples/asyncio_service.py shows"
+        )
 
 
 async def _encode_rules(rules: Mapping[str, int | str], seats: int) -> bytes:
@@ -196,7 +205,7 @@ async def _open_node(
     approves: Approves = Approves.INVITED,
 ) -> AsyncIterator[TableWatcher]:
     """Run a node for the duration of a block. `begin` makes it host or join a table."""
-    with kept_or_temporary(None if directory is None else Path(directory)) as root:
+    with kept_or_temporary(None if directory is None else resolve_folder(directory)) as root:
         data_dir = DataDir(root)
         config = player_config(data_dir, name, listen)
         check_folder(data_dir)

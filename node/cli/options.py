@@ -20,7 +20,7 @@ from node.network.invite import INVITE_CHARS_MAX, Invite, OtherRulesError, parse
 from node.network.mdns import DiscoveredTable, browse_tables, distinct_games, lan_address
 from node.network.public_url import IpNetwork, PublicOptions, parse_proxy, parse_public_url
 from node.storage.config import DataDir, TableDir
-from node.storage.folder import find_folder
+from node.storage.folder import resolve_folder
 from node.storage.internet import InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import NO_PASSPHRASE, PASSPHRASE_VARIABLE, unlock_keys
@@ -55,17 +55,12 @@ def _to_data_dir(context: click.Context, _parameter: click.Parameter, value: str
         raise click.UsageError(
             f"this user has no home directory: choose a folder with --data or {DATA_VARIABLE}"
         )
-    if not value:
-        raise click.BadParameter(f"{value!r} is not a directory")
-    try:
-        with input_validation():
-            data_dir = DataDir(find_folder(Path(value).expanduser()))
-            require_not_newer(data_dir)
-            if context.command.name != "app":  # The app opens the other version's page instead.
-                require_no_other_version(data_dir)
-            return data_dir
-    except RuntimeError:
-        raise click.BadParameter(f"the home directory in {value!r} does not exist") from None
+    with input_validation():
+        data_dir = DataDir(resolve_folder(value))
+        require_not_newer(data_dir)
+        if context.command.name != "app":  # The app opens the other version's page instead.
+            require_no_other_version(data_dir)
+        return data_dir
 
 
 data_option = click.option(

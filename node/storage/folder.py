@@ -26,6 +26,17 @@ REDIRECTS_MAX = 8
 PATH_BYTES_MAX = 4096
 
 
+def resolve_folder(given: str | os.PathLike[str]) -> Path:
+    """Like `find_folder`, for a path as a user has given it, which may start with `~`."""
+    if not (text := os.fspath(given)):
+        raise OperatorError(f"{text!r} is not a directory")
+    try:
+        path = Path(text).expanduser()
+    except RuntimeError:
+        raise OperatorError(f"the home directory in {text!r} does not exist") from None
+    return find_folder(path)
+
+
 def find_folder(path: Path) -> Path:
     """Return the folder to use for `path`, after redirects and spares. Raises `OperatorError`."""
     for _ in range(REDIRECTS_MAX):

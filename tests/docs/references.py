@@ -156,10 +156,6 @@ def python_reference() -> Iterator[str]:
             options += "   :exclude-members: Send\n"  # Sphinx describes a class only once.
             yield "`Send` is the same class as in [consensus](#consensus)."
         yield f"```{{eval-rst}}\n.. automodule:: {module}\n{options}```"
-        if module == "node.api":
-            yield "A `TableView` contains these records. You need not import them."
-            for name in "PlayerView", "BetView", "SessionView":
-                yield f"```{{eval-rst}}\n.. autoclass:: node.views.table.{name}\n```"
 
 
 REFERENCES = {
