@@ -155,7 +155,7 @@ release-tests:
 	$(MAKE) docs
 
 # The long suites. docs/testing.md says after which changes to run each.
-.PHONY: mutants planted-bugs lids twins soak floods stopping catch-up full-lobby torture crash-points fuzz growth bench
+.PHONY: mutants planted-bugs lids twins soak floods stopping catch-up full-lobby largest torture crash-points fuzz growth bench
 
 # Mutation testing: disable each check in turn and expect a test to fail. ONLY selects areas or modules.
 mutants: $(VENV)/.dev
@@ -199,6 +199,12 @@ catch-up: $(VENV)/.dev
 # 24 programs go from a full lobby through Play again and Continue.
 full-lobby: $(VENV)/.dev
 	$(STRESS) full-lobby --seed $(NEW_SEED)
+
+# The largest table that each tier of the simulator accepts.
+largest: $(VENV)/.dev
+	$(BIN)/netsim run tests/stress/largest/core.toml --seed $(NEW_SEED)
+	$(BIN)/netsim run tests/stress/largest/process.toml --seed $(NEW_SEED)
+	$(BIN)/netsim run tests/stress/largest/node.toml --seed $(NEW_SEED)
 
 # Kill node processes and inject disk and clock faults. The next run continues with new rounds.
 torture: $(VENV)/.dev

@@ -22,7 +22,7 @@ jobs:
           - mutants SECONDS=18000
           - planted-bugs
           - lids
-          - twins stopping catch-up full-lobby
+          - twins stopping catch-up full-lobby largest
           - soak
           - torture crash-points
           - fuzz growth

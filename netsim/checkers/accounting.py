@@ -19,6 +19,7 @@ from consensus.protocol.messages import Body, Header, block_hash
 from netsim.checkers import house_edge
 from netsim.checkers.applicants import JoinRequestLog
 from netsim.checkers.blocks import MoveHeader
+from netsim.checkers.dealers import DealerModel
 from netsim.checkers.dice_reference import dice_from_proof
 from netsim.checkers.game_reference import Resolution
 from netsim.checkers.invariants import InvariantViolationError
@@ -43,7 +44,6 @@ DONE_BETTING, STAY_READY = 0, 1
 """Values of the field `stay` of a ready operation."""
 CLOCK_STEP_MS = 30_000
 """In a game with a time limit, the most playing time that one block can use up."""
-FIRST_DEALING_SECRETS, LATER_DEALING_SECRETS = 8, 64
 HEARTBEATS_MS = (25_000, 20_000, 15_000, 10_000, 5_000, 0)
 """How long before a game timer expires the table must make a block (PROTOCOL 12.4)."""
 LATE_HEARTBEAT_MS, LATE_DICE_MS = 5_000, 10_000
@@ -107,7 +107,7 @@ class AccountingChecker:
         self._closes: dict[int, bytes] = {}  # height -> block hash
         self.roll_proofs: dict[tuple[int, int], bytes] = {}
         """The proofs from `record_proof`, by session serial and roll number."""
-        self._secrets_left: dict[tuple[int, int], int] = {}  # by dealer and batch
+        self._dealers = DealerModel(validators or len(identities))
         self._used_secret_ids: dict[tuple[int, int, int, int], None] = {}
         # closing height -> the dealers whose secrets the roll must use
         self._dealers_at: dict[int, tuple[int, ...]] = {}
@@ -144,7 +144,7 @@ class AccountingChecker:
             self._has_just_moved, self._time_ms, self._resumed_ms = False, header.time_ms, 0
             self._restart_timers(was_manual=False)
         if header.parent_view == 0 and header.epoch:
-            self._secrets_left.clear()  # Secrets are valid only in the epoch of their dealing.
+            self._dealers = DealerModel(len(validators))
         carried = {slot for slot, session in self._sessions.items() if session.is_carried}
         closes_betting = not carried.issuperset(result.closed)
         self.lifecycle.on_block(header.epoch, validators, closes_betting=closes_betting)
@@ -153,7 +153,8 @@ class AccountingChecker:
     def _move(self, move: MoveHeader, validators: Sequence[int]) -> None:
         """Go on at a new table, which has its own validators and dice (PROTOCOL 15.6)."""
         self.chain_id, self._params, self._has_just_moved = move.chain_id, move.params, True
-        self._secrets_left, self._used_secret_ids, self._requests = {}, {}, JoinRequestLog()
+        self._dealers = DealerModel(len(validators))
+        self._used_secret_ids, self._requests = {}, JoinRequestLog()
         barred = [slot for slot, key in enumerate(self.identities) if self._is_barred(key)]
         self.lifecycle.on_move(validators, barred)
         for slot in barred:
@@ -221,7 +222,7 @@ class AccountingChecker:
             self._pauses.on_close()
             self._check_cover()
             self._closes[height] = hash_
-            self._dealers_at[height] = self._consume_secrets()
+            self._dealers_at[height] = self._dealers.consume_secrets()
         self._check_conservation()
 
     def _advance_time(self, time_ms: int) -> None:
@@ -807,9 +808,7 @@ class AccountingChecker:
         kind, *fields = _decode(item)
         if kind == 1:
             _, dealer, batch, *_ = _decode(parse_envelope(fields[0]).payload)
-            self._secrets_left[dealer, batch] = (
-                LATER_DEALING_SECRETS if batch else FIRST_DEALING_SECRETS
-            )
+            self._dealers.add_dealing(dealer, batch)
             self.tally.dealings += 1
         elif kind == 2:
             closed = [s for s in self._sessions.values() if s.closed_at]
@@ -821,18 +820,6 @@ class AccountingChecker:
                         f"dice: a settlement in block {self.height} omits a closed session"
                     )
                 self._settle_roll(session, roll)
-
-    def _consume_secrets(self) -> tuple[int, ...]:
-        """Use up one dice secret of each validator that has any left, and return those validators.
-
-        Validators deal random secrets in advance, and a roll combines one from each of them.
-        """
-        available = {dealer for (dealer, _), left in self._secrets_left.items() if left}
-        dealers = tuple(sorted(available))
-        for dealer in dealers:
-            batches = [b for (d, b), left in self._secrets_left.items() if d == dealer and left]
-            self._secrets_left[dealer, min(batches)] -= 1
-        return dealers
 
     def record_proof(self, host: int, serial: int, number: int, proof: bytes) -> None:
         """Record the roll proof that a host stores, and check that it equals the other hosts'."""
