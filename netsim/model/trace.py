@@ -24,11 +24,30 @@ from node.storage.files import open_regular
 
 DIGEST_BYTES = 16
 FILE_BYTES_MAX = 1 << 30
-"""Limit for reading an events file. It has room for about 20 million events."""
+"""Limit for reading an events file. It has room for about 7 million events."""
 LINE_BYTES_MAX = 1 << 20
 """Limit for reading one event, whose text may be a whole error message."""
 _HEAD = Struct(">QHHI")
-_EVENT_LINE = msgspec.json.Decoder(tuple[int, int, int, str, int, int, int, str, int, int])
+
+
+class EventLine(msgspec.Struct):
+    """One line of an events file: the index of a table, and the fields of a `TraceEvent`."""
+
+    table: int
+    ms: int
+    host: int
+    kind: str
+    peer: int
+    at_ms: int
+    size: int
+    text: str
+    view: int
+    block: int
+
+
+_OBJECT_LINE = msgspec.json.Decoder(EventLine)
+_ARRAY_LINE = msgspec.json.Decoder(tuple[int, int, int, str, int, int, int, str, int, int])
+"""Releases up to 0.6.0 wrote the values of an `EventLine` without their names."""
 
 
 class Trace:
@@ -169,15 +188,16 @@ class Trace:
 
 
 def write_events(path: Path, tables: Mapping[int, Iterable[TraceEvent]]) -> None:
-    """Write events as JSON lines of the form `[table, *fields]`."""
+    """Write events as JSON lines with the fields of `EventLine`."""
     with path.open("w", encoding="utf-8", newline="\n") as file:
         for table, events in tables.items():
             for event in events:
-                file.write(json.dumps([table, *event], separators=(",", ":")) + "\n")
+                fields = {"table": table, **event._asdict()}
+                file.write(json.dumps(fields, separators=(",", ":")) + "\n")
 
 
 def read_events(path: Path) -> Iterator[tuple[int, TraceEvent]]:
-    """Yield the (table, event) pairs from a file that `write_events` wrote.
+    """Yield the (table, event) pairs from a file that `write_events` of any release wrote.
 
     Raises `OSError`, or `ValueError` for a malformed line or a line or file that is too long.
     """
@@ -187,5 +207,8 @@ def read_events(path: Path) -> Iterator[tuple[int, TraceEvent]]:
         while line := file.readline(LINE_BYTES_MAX + 1):
             if len(line) > LINE_BYTES_MAX:
                 raise ValueError(f"a line of {path} exceeds the limit of {LINE_BYTES_MAX:,} bytes")
-            row = _EVENT_LINE.decode(line)
+            if line.startswith(b"["):
+                row = _ARRAY_LINE.decode(line)
+            else:
+                row = msgspec.structs.astuple(_OBJECT_LINE.decode(line))
             yield row[0], TraceEvent(*row[1:])

@@ -67,6 +67,18 @@ def test_run_of_another_release_is_replayed_if_the_digest_matches(
     assert (code, "the digest matches" in output, "simulated by" in output) == (0, True, False)
 
 
+def test_events_without_field_names_give_the_same_report(saved: Path, tmp_path: Path) -> None:
+    run = shutil.copytree(saved, tmp_path / "run")
+    assert netsim("report", run)[0] == 0
+    page = (run / "report.html").read_bytes()
+    names = "table", "ms", "host", "kind", "peer", "at_ms", "size", "text", "view", "block"
+    events = [json.loads(line) for line in (run / "events.jsonl").read_bytes().splitlines()]
+    assert {tuple(event) for event in events} == {names}
+    (run / "events.jsonl").write_text("".join(f"{json.dumps([*e.values()])}\n" for e in events))
+    assert netsim("report", run)[0] == 0
+    assert (run / "report.html").read_bytes() == page
+
+
 def test_token_of_a_changed_built_in_scenario_names_its_release() -> None:
     for build, maker in ("-", "0.6.0 or earlier"), ("9.9.0", "9.9.0"):
         code, output = netsim("replay", f"netsim1:party.000000000000:1:{build}:3.14:00")

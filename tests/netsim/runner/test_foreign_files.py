@@ -54,8 +54,8 @@ def test_saving_results_follows_no_link(finished: tuple[Outcome, Run], tmp_path:
         (RESULT_FILE, '"netsim1:', '"; touch owned #netsim1:'),
         (RESULT_FILE, '"short"', '"\\ud800"'),
         (SCENARIO_FILE, "=", ""),
-        (EVENTS_FILE, "[0,", '["<img src=x onerror=alert(1)>",'),
-        (EVENTS_FILE, "[0,0,", "[0,-1,"),
+        (EVENTS_FILE, '"table":0,', '"table":"<img src=x onerror=alert(1)>",'),
+        (EVENTS_FILE, '"ms":0,', '"ms":-1,'),
         (TRAFFIC_FILE, '"step_ms":', '"step_ms":"1","x":'),
     ],
     ids=[

@@ -165,7 +165,7 @@ def test_replay_token_of_multi_table_run_works_and_shows_trace_of_selected_node(
     assert (code, err) == (0, "")
     first = json.loads(out)
     lines = (Path(first["run"]) / "events.jsonl").read_text().splitlines()
-    assert {json.loads(line)[0] for line in lines} == {0, 1, 2}
+    assert {json.loads(line)["table"] for line in lines} == {0, 1, 2}
     replay_args = ("replay", first["token"], "--node", "1", "--table", "2", "--jobs", "1")
     code, out, _ = run_netsim(*replay_args, hash_seed="5")
     assert code == 0
