@@ -4,56 +4,50 @@ Exit codes: 0 if all checks passed, 1 for a violation, 2 if the result is inconc
 usage error, 130 after Ctrl-C, 143 after SIGTERM or SIGHUP, and 141 if the output pipe was closed.
 """
 
-import errno
 import json
 import os
 import re
-import sqlite3
 import sys
 import traceback
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from functools import partial
-from importlib.util import find_spec
 from pathlib import Path
 from time import time_ns
-from typing import Any, override
+from typing import Any, cast, override
 
 import click
-import msgspec
 from msgspec.structs import replace
 
+from netsim import api
 from netsim.api import load_scenario
 from netsim.model.distributions import parse_duration
-from netsim.model.interrupts import Interrupts
-from netsim.runner.artifacts import TABLE_TRACE_MAX, query_sweep, save_run, trace_limit_of
-from netsim.runner.dask_sweep import dask_engine
+from netsim.model.interrupts import Interrupts, ResultInterrupt
+from netsim.runner.artifacts import (
+    TABLE_TRACE_MAX,
+    prepare_directory,
+    query_sweep,
+    save_run,
+    trace_limit_of,
+    try_save,
+)
 from netsim.runner.plugins import attach_plugins
 from netsim.runner.record import record_table
 from netsim.runner.releases import maker_of_token, needs_text
-from netsim.runner.simulate import RunInterrupt, check_platform, simulate
-from netsim.runner.sweep import (
-    Sweep,
-    local_engine,
-    parse_seeds,
-    run_sweep,
-    save_failed_runs,
-    save_sweep,
-)
-from netsim.runner.sweep_report import Summary, format_sweep
+from netsim.runner.simulate import RunInterrupt, simulate
+from netsim.runner.sweep import parse_seeds
 from netsim.scenario.counters import never_reached, unused_classes
 from netsim.scenario.plugin_file import read_plugin
 from netsim.scenario.replay_token import TOKEN_PATTERN, Token, TokenError, parse_token
 from netsim.scenario.schema import SEED_MAX, Scenario
 from netsim.scenario.sources import list_builtin_scenarios, read_builtin_scenario
-from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome, Run
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.progress import ProgressLine
-from node.errors import OperatorError, install_hint
+from node.errors import OperatorError
 from node.startup import EXIT_INTERRUPTED
-from node.storage.files import list_directory, write_file
-from node.system import create_private, remove, use_utf8_streams
+from node.storage.files import list_directory
+from node.system import use_utf8_streams
 from node.views.wording import plural
 
 EXIT_CODES = {"ok": 0, "violated": 1, "unknown": 2}
@@ -112,6 +106,15 @@ def _simulate(scenario: Scenario, seed: int, **options: Any) -> tuple[Outcome, R
     if isinstance(caught := _interrupts().caught, RunInterrupt):
         return caught.outcome, caught.run
     raise KeyboardInterrupt(f"{scenario.name} seed {seed}: interrupted")
+
+
+def _result_so_far[T](work: Callable[[], T]) -> T:
+    """Return the result of a sweep or a search, or what it had when it was interrupted."""
+    with _interrupts().catching():
+        return work()
+    if isinstance(caught := _interrupts().caught, ResultInterrupt):
+        return cast("T", caught.result)
+    raise KeyboardInterrupt(str(caught))
 
 
 def _load_token(text: str, seed: int | None, plugins: Sequence[Path]) -> tuple[Token, str]:
@@ -224,7 +227,7 @@ def run(  # noqa: PLR0917  (one parameter per option)
     """Run SCENARIO, a built-in name or a TOML file, with one seed."""
     parsed = load_scenario(scenario, plugins)
     if not no_save:
-        _prepare_directory(runs, "--runs")
+        prepare_directory(runs, "--runs")
     if seed is None:
         seed = parsed.seed
     if seed is None:
@@ -238,34 +241,10 @@ def run(  # noqa: PLR0917  (one parameter per option)
     outcome, finished = _simulate(
         parsed, seed, trace_limit=trace_limit, directory=directory, jobs=jobs
     )
-    saved_to = "" if no_save else _try_save(partial(save_run, runs, outcome, finished))
-    _print_outcome(outcome, as_json=as_json, extra={"run": saved_to})
+    saved_to = None if no_save else try_save(partial(save_run, runs, outcome, finished))
+    _print_outcome(outcome, as_json=as_json, extra={"run": str(saved_to or "")})
     _interrupts().exit_if_caught()
     sys.exit(EXIT_CODES[outcome.verdict])
-
-
-def _prepare_directory(path: Path, option: str) -> None:
-    """Create the output directory and check that it is writable, before the run starts."""
-    # Not `TemporaryFile`, which on Windows retries for hours if it is denied access.
-    probe = path / f"probe-{os.getpid()}-{time_ns()}"
-    try:
-        if any(parent.is_file() for parent in probe.parents):  # Windows reports "not found".
-            raise NotADirectoryError(errno.ENOTDIR, "Not a directory")
-        path.mkdir(parents=True, exist_ok=True)
-        create_private(probe).close()
-        remove(probe)
-    except OSError as error:
-        message = f"{error.strerror}: {path}; choose another directory with {option}"
-        raise _UsageError(message) from None
-
-
-def _try_save(save: Callable[[], Path | None]) -> str:
-    """Call `save` and return its directory. On failure, print a warning and return ""."""
-    try:
-        return str(save())
-    except (OSError, OperatorError, sqlite3.Error) as error:
-        click.echo(f"Could not save all results: {error}", err=True)
-        return ""
 
 
 def _parse_time_ms(text: str) -> int:
@@ -319,7 +298,7 @@ def replay(  # noqa: PLR0917  (one parameter per option)
             raise _UsageError(
                 "--record does not apply to tier process; `netsim run` saves its nodes' recordings"
             )
-        _prepare_directory(record, "--record")
+        prepare_directory(record, "--record")
         # The nodes would resume from the stores in it, and delete its old recordings.
         if list_directory(record):
             raise _UsageError(f"{record} is not empty; --record needs a new or empty directory")
@@ -379,38 +358,19 @@ def sweep(  # noqa: PLR0917  (one parameter per option)
         seed_range = parse_seeds(seeds)
     if engine == "dask" and not re.fullmatch(r"(\w+://)?\S+:\d+", scheduler or ""):
         raise _UsageError("the dask engine needs --scheduler tcp://HOST:PORT")
-    if engine == "dask" and find_spec("distributed") is None:
-        raise _UsageError(f"Dask is not installed: {install_hint('dask')}")
     if engine == "dask" and jobs is not None:
         raise _UsageError("--jobs needs --engine local; on a cluster, use dask worker --nthreads")
     if engine == "local" and scheduler is not None:
         raise _UsageError("--scheduler needs --engine dask")
-    if engine == "local":
-        check_platform(parsed)
-    _prepare_directory(runs, "--runs")
-    results = Sweep(parsed, len(seed_range))
-    progress = _SweepProgress(results)
-    jobs = jobs or os.process_cpu_count() or 1
-    threads = dask_engine(scheduler, progress.warn) if scheduler else local_engine(jobs)
-    # After an interruption, print and save the partial results. The verdict cannot be `ok` then.
-    try:
-        with _interrupts().catching(), threads as opened:
-            run_sweep(results, seed_range, opened, seconds, progress.update)
-    except (OperatorError, OSError) as error:
-        if not results.results:
-            raise
-        progress.warn(f"Error: {error}")
-    progress.clear()
-    saved_to = _try_save(partial(save_sweep, runs, results, seed_range))
-    summary = {**results.to_dict(), "run": saved_to}
-    text = format_sweep(msgspec.convert(summary, Summary), Path(saved_to) if saved_to else None)
-    click.echo(json.dumps(summary) if as_json else text)
-    if saved_to:
-        with _interrupts().catching():
-            _try_save(partial(save_failed_runs, Path(saved_to), results))
-        if not as_json:
-            click.echo(f"saved in {saved_to}")
-    sys.exit(EXIT_CODES[results.verdict])
+    prepare_directory(runs, "--runs")
+    # After an interruption, the verdict cannot be `ok` unless all seeds had ended.
+    outcome = _result_so_far(
+        lambda: api.sweep(
+            parsed, seed_range, jobs=jobs, seconds=seconds, scheduler=scheduler, runs=runs
+        )
+    )
+    click.echo(json.dumps(outcome.details) if as_json else outcome.summary)
+    sys.exit(EXIT_CODES[outcome.verdict])
 
 
 @cli.command()
@@ -420,9 +380,10 @@ def report(path: Path) -> None:
 
     PATH is a directory that `netsim run` or `netsim sweep` saved.
     """
-    from netsim.runner.report import report_on
+    from netsim.runner.report import sweep_text
 
-    click.echo(report_on(path))
+    page, text = api.report(path), sweep_text(path)
+    click.echo(f"{text}\n\n{page}" if text else page)
 
 
 @cli.command("shrink")
@@ -441,69 +402,33 @@ def shrink_run(  # noqa: PLR0917  (one parameter per option)
 
     In place of TOKEN, you can give the directory that `netsim run` has saved.
     """
-    from netsim.runner.shrink import shrink
-
     parsed, maker = _load_token(token, seed, plugins)
-    _prepare_directory(out, "--out")
+    prepare_directory(out, "--out")
     _require_same_run(parsed, maker)
 
     def print_progress(text: str) -> None:
         if not as_json:
             click.echo(f"  {text}", err=True)
 
-    shrunk = shrink(
-        parsed.scenario,
-        parsed.seed,
-        runs_max=runs_max,
-        on_progress=print_progress,
-        searching=_interrupts().catching,
+    shrunk = _result_so_far(
+        lambda: api.shrink(
+            parsed.scenario, parsed.seed, runs_max=runs_max, out=out, on_progress=print_progress
+        )
     )
     if (caught := _interrupts().caught) is not None:
         click.echo(f"{str(caught) or 'interrupted'}; saving the smallest run so far", err=True)
     if shrunk is None:
         click.echo("nothing to shrink: the token's run violates no rule with this code", err=True)
         sys.exit(EXIT_CODES["unknown"])
-    stem = f"shrunk-{shrunk.outcome.violations[0].rule}.{shrunk.seed}"
-    # An earlier result may have been edited since, so keep it.
-    path, number = out / f"{stem}.toml", 1
-    while os.path.lexists(path):
-        number += 1
-        path = out / f"{stem}-{number}.toml"
-    write_file(path, format_scenario(shrunk.scenario).encode(), replace=False)
-    extra = {"file": str(path), "runs": shrunk.runs, "faults": len(shrunk.scenario.fault)}
+    extra = {"file": str(shrunk.file), "runs": shrunk.runs, "faults": len(shrunk.scenario.fault)}
     if not as_json:
         click.echo(
             f"{plural(len(shrunk.scenario.fault), 'fault')} left "
-            f"after {plural(shrunk.runs, 'run')}; wrote {path}"
+            f"after {plural(shrunk.runs, 'run')}; wrote {shrunk.file}"
         )
     _print_outcome(shrunk.outcome, as_json=as_json, extra=extra)
     _interrupts().exit_if_caught()
     sys.exit(EXIT_CODES["violated"])
-
-
-class _SweepProgress(ProgressLine):
-    """Terminal progress line of a sweep. Violations are printed above it as they occur."""
-
-    def __init__(self, results: Sweep) -> None:
-        super().__init__()
-        self._results = results
-        # Running totals, because summing a long sweep for every redraw would slow it down.
-        self._violated = 0
-        self._sim_seconds = 0.0
-
-    def update(self, new_results: list[dict[str, Any]]) -> None:
-        """Print each new seed's first violation, and redraw the line."""
-        for result in new_results:
-            self._sim_seconds += result["sim_seconds"]
-            if self.is_shown and result["violations"]:
-                self._violated += 1
-                self.warn(f"seed {result['seed']}: {result['violations'][0]['text']}")
-        done, planned = len(self._results.results), self._results.planned
-        seconds, left = self.seconds, self.time_left(done, planned)
-        self.draw(
-            f"{done:,} of {planned:,} seeds, {self._violated} violated, {done / seconds:.2f} "
-            f"seeds/s, {self._sim_seconds / seconds:.1f} simulated s/s, {left}"
-        )
 
 
 def _print_counters(counters: Mapping[str, int]) -> None:

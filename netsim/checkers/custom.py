@@ -1,6 +1,8 @@
 """The base class of a tester's own invariants, and the monitor that calls them."""
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
+
+import msgspec
 
 from node.game.receipts import BlockResult
 from node.replica.effects import BlockExecuted
@@ -10,14 +12,33 @@ TICK_MS = 1_000
 """Interval, in virtual time, at which `Invariant.on_tick` is called."""
 
 
+class ActiveFault(msgspec.Struct, frozen=True):
+    """A fault that is in force now, although it may have had no effect yet.
+
+    Attributes:
+        kind: The fault's `kind` in the scenario, such as "partition".
+        nodes: The nodes that it applies to. Empty if it applies to the whole table.
+        start_ms: When it began, in milliseconds since the start of the run.
+    """
+
+    kind: str
+    nodes: tuple[int, ...]
+    start_ms: int
+
+
 class TableView:
     """The state of one simulated table, as an invariant sees it."""
 
     def __init__(
-        self, now_ms: Callable[[], int], replicas: Callable[[], Mapping[int, Replica]]
+        self,
+        now_ms: Callable[[], int],
+        replicas: Callable[[], Mapping[int, Replica]],
+        faults: Callable[[], Sequence[ActiveFault]],
+        node_of_slot: Callable[[int], int] = lambda slot: slot,
     ) -> None:
-        """Create the view from functions that return the current values of its properties."""
-        self._now_ms, self._replicas = now_ms, replicas
+        """Create the view from functions that return the current state. Only `netsim` does this."""
+        self._now_ms, self._replicas, self._faults = now_ms, replicas, faults
+        self._node_of_slot = node_of_slot
 
     @property
     def now_ms(self) -> int:
@@ -25,8 +46,34 @@ class TableView:
         return self._now_ms()
 
     @property
+    def nodes(self) -> Sequence[int]:
+        """The numbers of the running nodes that are not faulty."""
+        return sorted(self._replicas())
+
+    @property
+    def active_faults(self) -> Sequence[ActiveFault]:
+        """The faults that are in force now, oldest first.
+
+        A crash lasts until its node has restarted. Faults that are a single action, such as
+        `end-game` and `remove`, are never listed, and neither are Byzantine strategies.
+        """
+        return self._faults()
+
+    def has_evidence(self, node: int) -> bool:
+        """Return True if `node`, one of `nodes`, holds proof of conflicting votes in its epoch."""
+        return bool(self._replicas()[node].coordinator.evidence)
+
+    def convicted(self, node: int) -> Sequence[int]:
+        """Return the nodes that the final blocks of `node`, one of `nodes`, have convicted."""
+        members = self._replicas()[node].final.membership.members
+        return [self._node_of_slot(slot) for slot, member in enumerate(members) if member.offence]
+
+    @property
     def replicas(self) -> Mapping[int, Replica]:
-        """The replicas of the running nodes that are not faulty, by node number. Only read them."""
+        """The replicas of `nodes`, by node number. Only read them.
+
+        A replica's attributes are internal, and may change in any release.
+        """
         return self._replicas()
 
 

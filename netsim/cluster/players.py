@@ -155,7 +155,10 @@ class RandomPlayer(Behavior):
         return (*bets, Ready(slot)) if self.rng.random() < 0.5 else bets
 
     def choose_bets(self, slot: int, session: GameSession, seat: Seat) -> Sequence[AnyOperation]:
-        """Return the operations that place or change the player's bets in session `slot`."""
+        """Return the operations that place or change the player's bets in session `slot`.
+
+        `seat.bets` has the player's open bets, each with its `kind` and `number`.
+        """
         if self._params.rules or self._params.hands:
             return self._try_house_rules(slot, session, seat)
         rng, point, bets = self.rng, session.board[POINT], seat.bets

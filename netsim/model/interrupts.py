@@ -13,6 +13,15 @@ REPEAT_SECONDS = 3
 """How long a run may shut down before another Ctrl-C counts. People often press it twice."""
 
 
+class ResultInterrupt(KeyboardInterrupt):
+    """The tester has stopped a sweep or a search. Its `result` so far has been saved."""
+
+    def __init__(self, text: str, result: object) -> None:
+        """Take `text` as the message."""
+        super().__init__(text)
+        self.result = result
+
+
 def ignore_repeats() -> None:
     """Ignore Ctrl-C for `REPEAT_SECONDS`, or until `restoring_handler` ends."""
     deadline = monotonic() + REPEAT_SECONDS

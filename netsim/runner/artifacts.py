@@ -1,12 +1,16 @@
 """The saved files of a run or a sweep: scenario, plug-ins, result, trace and SQLite summary."""
 
+import errno
 import json
+import os
 import shlex
 import sqlite3
 import subprocess
-from collections.abc import Iterable, Sequence
+import sys
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing
 from pathlib import Path
+from time import time_ns
 
 import msgspec
 
@@ -15,8 +19,8 @@ from netsim.scenario.schema import Scenario
 from netsim.scenario.toml_format import format_scenario
 from netsim.tiers.outcome import Outcome, Run
 from node.errors import OperatorError
-from node.storage.files import open_regular
-from node.system import IS_WINDOWS, is_link, remove
+from node.storage.files import open_regular, write_file
+from node.system import IS_WINDOWS, create_private, is_link, remove
 
 SCENARIO_FILE, RESULT_FILE = "scenario.toml", "result.json"
 EVENTS_FILE, TRAFFIC_FILE, DATABASE_FILE = "events.jsonl", "traffic.json", "results.sqlite"
@@ -50,6 +54,46 @@ def failed_run_name(token: str) -> str:
     """
     _, _, seed, _, _, digest, *_ = token.split(":")
     return f"seed-{seed}-{digest[:8]}"
+
+
+def prepare_directory(path: Path, option: str) -> None:
+    """Create the output directory and check that it is writable, before the run starts.
+
+    Raises:
+        OperatorError: It is not. The message suggests `option`.
+    """
+    # Not `TemporaryFile`, which on Windows retries for hours if it is denied access.
+    probe = path / f"probe-{os.getpid()}-{time_ns()}"
+    try:
+        if any(parent.is_file() for parent in probe.parents):  # Windows reports "not found".
+            raise NotADirectoryError(errno.ENOTDIR, "Not a directory")
+        path.mkdir(parents=True, exist_ok=True)
+        create_private(probe).close()
+        remove(probe)
+    except OSError as error:
+        message = f"{error.strerror}: {path}; choose another directory with {option}"
+        raise OperatorError(message) from None
+
+
+def try_save(save: Callable[[], Path | None]) -> Path | None:
+    """Call `save` and return its directory. On failure, print a warning and return None."""
+    try:
+        return save()
+    except (OSError, OperatorError, sqlite3.Error) as error:
+        sys.stderr.write(f"Could not save all results: {error}\n")
+        return None
+
+
+def save_shrunk(directory: Path, scenario: Scenario, outcome: Outcome) -> Path:
+    """Write a shrunk scenario to a new file in `directory`, and return the file's path."""
+    stem = f"shrunk-{outcome.violations[0].rule}.{outcome.seed}"
+    # An earlier result may have been edited since, so keep it.
+    path, number = directory / f"{stem}.toml", 1
+    while os.path.lexists(path):
+        number += 1
+        path = directory / f"{stem}-{number}.toml"
+    write_file(path, format_scenario(scenario).encode(), replace=False)
+    return path
 
 
 def start_results(directory: Path, scenario: Scenario, result: object) -> None:

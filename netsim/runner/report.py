@@ -51,20 +51,19 @@ class ReportError(OperatorError):
     """The path is not a saved run or sweep."""
 
 
-def report_on(directory: Path) -> str:
-    """Write `report.html` into the directory of a saved run or sweep, and return what to print.
+def write_pages(directory: Path) -> Path:
+    """Write `report.html` into the directory of a saved run or sweep, and return the file's path.
 
-    That is the path of the file. For a sweep, the text of its report comes first.
+    The failed runs that a sweep has saved get their own pages.
 
     Raises:
         OperatorError: The directory holds neither, or a report cannot be written.
     """
     result = _read_result(directory)
     if "seeds" not in result:
-        return str(write_report(directory))
+        return write_report(directory)
     with _reading(directory, "sweep", _other_maker(result)):
-        fields = {"unreached": []} | result | {"note": _note(result)}  # 0.2.0 has neither key.
-        sweep, runs = msgspec.convert(fields, Summary), dict[str, str]()
+        sweep, runs = _summary_of(result), dict[str, str]()
         for failure in sweep.failures:
             if failure.token and (directory / (name := failed_run_name(failure.token))).is_dir():
                 runs.setdefault(failure.rule, name)
@@ -72,7 +71,19 @@ def report_on(directory: Path) -> str:
     for name in dict.fromkeys(runs.values()):
         write_report(directory / name)
     write_file(directory / REPORT_FILE, html, replace=True)
-    return f"{format_sweep(sweep, directory)}\n\n{directory / REPORT_FILE}"
+    return directory / REPORT_FILE
+
+
+def sweep_text(directory: Path) -> str:
+    """Return the full report of a saved sweep as text, or "" for a run. Raises `ReportError`."""
+    result = _read_result(directory)
+    with _reading(directory, "sweep", _other_maker(result)):
+        return format_sweep(_summary_of(result), directory) if "seeds" in result else ""
+
+
+def _summary_of(result: dict[str, object]) -> Summary:
+    fields = {"unreached": []} | result | {"note": _note(result)}  # 0.2.0 has neither key.
+    return msgspec.convert(fields, Summary)
 
 
 def token_of_run(directory: Path) -> str:

@@ -6,12 +6,15 @@ tried with several seeds.
 """
 
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
+from pathlib import Path
 
+from msgspec import Struct
 from msgspec.structs import replace
 
 from netsim.model.distributions import Duration, DurationDistribution
+from netsim.model.interrupts import ResultInterrupt, ignore_repeats, restoring_handler
+from netsim.runner.artifacts import save_shrunk
 from netsim.runner.simulate import make_token, simulate
 from netsim.scenario.counters import unused_classes
 from netsim.scenario.parse import parse_scenario
@@ -34,6 +37,24 @@ from node.views.wording import plural
 SEEDS_PER_CANDIDATE = 5
 RUNS_MAX = 400
 """Default limit on trial runs. At the limit, the smallest failing run so far is returned."""
+
+
+class Shrunk(Struct, frozen=True):
+    """The smallest failing run that `shrink` has found.
+
+    Attributes:
+        scenario: Its scenario, which lists every fault.
+        seed: Its seed, which may differ from the original one.
+        outcome: Its outcome, which violates the same rule as the original run.
+        runs: The number of trial runs.
+        file: The scenario file that was written, or None.
+    """
+
+    scenario: Scenario
+    seed: int
+    outcome: Outcome
+    runs: int
+    file: Path | None
 
 
 @dataclass(slots=True)
@@ -76,31 +97,42 @@ class Shrinker:
         return False
 
 
+@restoring_handler()
 def shrink(
     scenario: Scenario,
     seed: int,
     *,
     runs_max: int = RUNS_MAX,
     on_progress: Callable[[str], None] = lambda _text: None,
-    searching: Callable[[], AbstractContextManager[None]] = nullcontext,
-) -> Shrinker | None:
+    out: Path | None = None,
+) -> Shrunk | None:
     """Search for a smaller run that violates the same rule. Return None if the run passes.
 
-    `on_progress` is called with a one-line summary of each smaller failing scenario. The search
-    runs inside `searching()`. If that suppresses an exception, the best run so far is returned.
+    `netsim.shrink` describes the arguments.
+
+    Raises:
+        ResultInterrupt: The tester has stopped the search. It has the smallest run so far.
     """
     resolved = resolve(scenario, seed)
     outcome, _ = simulate(resolved, seed)
     if not outcome.violations:
         return None
     search = Shrinker(outcome.violations[0].rule, resolved, seed, outcome, runs_max, on_progress)
-    with searching():
+    interruption = ""
+    try:
         _minimize(search)
+    except KeyboardInterrupt as error:
+        interruption = str(error) or "interrupted"
+    ignore_repeats()
     seed, outcome = search.seed, search.outcome
     expect = _met_expectations(search.scenario.expect, outcome)
-    search.scenario = replace(search.scenario, seed=seed, expect=expect)
-    search.outcome = replace(outcome, token=make_token(search.scenario, seed, outcome.digest))
-    return search
+    smallest = replace(search.scenario, seed=seed, expect=expect)
+    outcome = replace(outcome, token=make_token(smallest, seed, outcome.digest))
+    file = save_shrunk(out, smallest, outcome) if out else None
+    shrunk = Shrunk(smallest, seed, outcome, search.runs, file)
+    if interruption:
+        raise ResultInterrupt(interruption, shrunk)
+    return shrunk
 
 
 def _minimize(search: Shrinker) -> None:

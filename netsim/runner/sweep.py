@@ -7,9 +7,9 @@ a worker with a different PYTHONHASHSEED. If the two digests differ, the sweep f
 violation.
 """
 
-import faulthandler
 import itertools
 import json
+import os
 import platform
 import re
 import sys
@@ -52,7 +52,7 @@ from netsim.runner.workers import POLL_SECONDS, Responses, Worker, skip_breakpoi
 from netsim.scenario.counters import never_reached
 from netsim.scenario.plugin_file import PluginError
 from netsim.scenario.reachable import reachable_counters
-from netsim.scenario.schema import Scenario
+from netsim.scenario.schema import SEED_MAX, Scenario
 from netsim.scenario.toml_format import format_scenario
 from node import __version__
 from node.errors import OperatorError
@@ -61,7 +61,11 @@ from node.views.fairness import chi_square
 RERUN_EVERY = 20
 """Seeds that are multiples of this number are run twice, in different processes."""
 SEED_TIMEOUT_SECONDS = 300
-"""A seed that runs longer than this counts as hung, which is a violation."""
+"""A seed that uses more CPU time than this has hung, which is a violation.
+
+Real time would make the verdict depend on the machine's load. A worker that uses no CPU at all for
+this long may have been stopped from outside, so its seed is inconclusive.
+"""
 LISTED_MAX = 20
 """Limit on the length of the lists in a sweep's summary. The SQLite database has every seed.
 
@@ -107,10 +111,25 @@ def run_worker() -> None:
     ]
     write_response(json.dumps(differences).encode())
     for line in sys.stdin:
-        # This ends a hung seed even if the parent was killed.
-        faulthandler.dump_traceback_later(2 * SEED_TIMEOUT_SECONDS, exit=True)
-        write_response(json.dumps(run_seed(text, int(line), plugins)).encode())
-        faulthandler.cancel_dump_traceback_later()
+        with _exiting_after(2 * SEED_TIMEOUT_SECONDS):  # In case the parent was killed.
+            write_response(json.dumps(run_seed(text, int(line), plugins)).encode())
+
+
+@contextmanager
+def _exiting_after(cpu_seconds: float) -> Iterator[None]:
+    """End this process if the `with` body uses more than `cpu_seconds` of CPU time."""
+    deadline, is_done = time.process_time() + cpu_seconds, threading.Event()
+
+    def watch() -> None:
+        while not is_done.wait(cpu_seconds / 10):
+            if time.process_time() > deadline:
+                os._exit(1)
+
+    threading.Thread(target=watch, daemon=True).start()
+    try:
+        yield
+    finally:
+        is_done.set()
 
 
 @dataclass(slots=True)
@@ -131,12 +150,18 @@ class Sweep:
     def add_result(self, seed: int, result: dict[str, Any], *, is_rerun: bool) -> None:
         """Store the result of a seed's first run, or the digest of its rerun.
 
-        A rerun that crashed or hung has no digest. Its result then replaces that of the first run.
+        A rerun that crashed or hung has no digest. Its result then replaces that of the first run,
+        unless that has found a violation.
         """
         if is_rerun and result["digest"]:
             self.rerun_digests[seed] = result["digest"]
-        else:
+        elif not (is_rerun and self.results[seed]["violations"]):
             self.results[seed] = result
+
+    @property
+    def lost(self) -> int:
+        """The number of seeds that have no result because their worker died or stood still."""
+        return sum(not result["digest"] for result in self.results_with_verdict("unknown"))
 
     @property
     def mismatches(self) -> list[int]:
@@ -175,12 +200,13 @@ class Sweep:
         """The verdict of the whole sweep: "ok", "violated" or "unknown".
 
         It is "violated" if a seed violated a rule, a rerun differed, or the dice were biased. It is
-        "unknown" if the sweep is incomplete, lacks the coverage that the scenario expects, or if
-        at most half of its seeds are "ok", as when the others lacked a required fault or attack.
+        "unknown" if the sweep is incomplete, has lost a seed, lacks the coverage that the scenario
+        expects, or if at most half of its seeds are "ok", as when the others lacked a required
+        fault or attack.
         """
         if self.results_with_verdict("violated") or self.mismatches or self.dice_alarm:
             return "violated"
-        is_complete = len(self.results) == self.planned and not self.is_interrupted
+        is_complete = len(self.results) == self.planned and not (self.is_interrupted or self.lost)
         are_most_ok = 2 * len(self.results_with_verdict("ok")) > len(self.results)
         return "ok" if is_complete and are_most_ok and not self.unmet else "unknown"
 
@@ -243,6 +269,7 @@ class Sweep:
             "ok": len(self.results_with_verdict("ok")),
             "violated": len(self.results_with_verdict("violated")),
             "unknown": len(self.results_with_verdict("unknown")),
+            "lost": self.lost,
             "run_twice": len(self.rerun_digests),
             "mismatches": self.mismatches,
             **self._group_failures(),
@@ -281,12 +308,22 @@ def _dice_to_dict(counts: Mapping[str, Sequence[int]]) -> dict[str, Any]:
 
 
 def worker_failure_result(seed: int, rule: str, text: str) -> dict[str, Any]:
-    """Return a substitute result for a seed whose worker crashed, hung or could not run it."""
+    """Return a substitute result for a seed that hung, or that a worker could not load."""
     return {
         "seed": seed, "verdict": "violated", "digest": "", "token": "", "events": 0,
         "violations": [{"rule": rule, "text": text, "table": 0, "at_ms": 0}],
         "sim_seconds": 0.0, "wall_seconds": 0, "counters": {}, "missing": [],
     }  # fmt: skip
+
+
+def lost_result(seed: int, reason: str) -> dict[str, Any]:
+    """Return the inconclusive result of a seed whose worker has given no answer, for `reason`."""
+    fields = {"verdict": "unknown", "violations": [], "missing": [f"a result, because {reason}"]}
+    return worker_failure_result(seed, "", "") | fields
+
+
+class _HungError(Exception):
+    """A worker has used up the CPU time for one request."""
 
 
 class _SeedWorker(Worker):
@@ -332,10 +369,12 @@ class _SeedWorker(Worker):
 
         Raises:
             EOFError: The process has ended.
-            TimeoutError: It has not answered within `timeout_s`.
+            _HungError: It has used `timeout_s` of CPU time without an answer.
+            TimeoutError: It has used no CPU time for `timeout_s`.
             CancelledError, OperatorError: See `run_isolated`.
         """
-        if not self.is_verified and (differences := self._receive(timeout_s, is_cancelled)):
+        differences = [] if self.is_verified else self._receive(SEED_TIMEOUT_SECONDS, is_cancelled)
+        if differences:
             raise OperatorError(
                 f"the code on {platform.node()} differs from the code that started the sweep: "
                 f"{', '.join(differences)}. Use the same files and versions on every worker"
@@ -348,14 +387,19 @@ class _SeedWorker(Worker):
         return result
 
     def _receive(self, timeout_s: int, is_cancelled: Callable[[], bool]) -> Any:  # noqa: ANN401  (JSON)
-        # Waits are counted instead of timed, so that a suspended sweep finds no worker hung.
-        for _ in range(round(timeout_s / POLL_SECONDS)):
+        first = latest = self.cpu_seconds() or 0.0
+        idle_waits = 0  # Counted instead of timed, because the sweep may be suspended.
+        while idle_waits * POLL_SECONDS < timeout_s:
             if is_cancelled():
                 raise CancelledError
             with suppress(Empty):
                 if (line := self._responses.get(timeout=POLL_SECONDS)[1]) is None:
                     raise EOFError
                 return json.loads(line)
+            previous, latest = latest, self.cpu_seconds() or latest
+            idle_waits = idle_waits + 1 if latest == previous else 0
+            if latest - first > timeout_s:
+                raise _HungError
         raise TimeoutError
 
 
@@ -364,8 +408,9 @@ def run_isolated(
 ) -> dict[str, Any]:
     """Run a seed in a worker process, and return its result. Any thread may call this.
 
-    A seed violates the rule `hung` if it takes longer than `timeout_s`, and `died` if its worker
-    exits. Only if the worker was killed from outside does the seed get a second attempt.
+    A seed violates the rule `hung` if it uses more than `timeout_s` of CPU time. It is inconclusive
+    if its worker exits or stands still. Only if the worker was killed from outside does the seed
+    get a second attempt.
 
     Raises:
         CancelledError: `is_cancelled`, which is called every second, returned True.
@@ -376,17 +421,19 @@ def run_isolated(
     while True:
         try:
             return worker.run(seed, timeout_s, is_cancelled)
-        except (EOFError, TimeoutError, CancelledError, OperatorError) as error:
+        except (EOFError, _HungError, TimeoutError, CancelledError, OperatorError) as error:
             code = worker.stop()
-            if isinstance(error, TimeoutError):
-                text = f"the seed did not finish within {timeout_s} s"
+            if isinstance(error, _HungError):
+                text = f"the seed did not finish within {timeout_s} s of CPU time"
                 return worker_failure_result(seed, "hung", text)
+            if isinstance(error, TimeoutError):
+                return lost_result(seed, f"its worker used no CPU time for {timeout_s} s")
             if not isinstance(error, EOFError):
                 raise
         if code not in _KILLED and not worker.is_verified:
             raise OperatorError(f"a worker process on {platform.node()} cannot start (exit {code})")
         if code not in _KILLED or not may_retry:
-            return worker_failure_result(seed, "died", f"a worker process died (exit {code})")
+            return lost_result(seed, f"its worker died (exit {code})")
         worker, may_retry = _SeedWorker(request, is_rerun=is_rerun), False
 
 
@@ -474,7 +521,7 @@ def parse_seeds(text: str) -> range:
     """Parse a single seed such as `7`, or an inclusive range such as `0..9999`.
 
     Raises:
-        ValueError: The text is malformed, or the range is empty.
+        ValueError: The text is malformed, or the range is empty or too large.
     """
     first, dots, last = text.partition("..")
     if not first.isdecimal() or (dots and not last.isdecimal()):
@@ -482,6 +529,8 @@ def parse_seeds(text: str) -> range:
     begin, end = int(first), int(last) if dots else int(first)
     if end < begin:
         raise ValueError(f"{text!r} ends before it begins")
+    if end >= SEED_MAX:
+        raise ValueError(f"the seeds of a sweep must be below {SEED_MAX}")
     return range(begin, end + 1)
 
 

@@ -1,12 +1,14 @@
-"""The report of a sweep: the text that `netsim sweep` prints, and the page of `netsim report`.
+"""The report of a sweep: the summary of `netsim sweep`, and the text and page of `netsim report`.
 
 A saved sweep may come from an untrusted source, so the type of every value is checked. No value can
 inject terminal control codes, markup, or extra text into the shell commands of the report.
 """
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from html import escape
+from math import ceil
 from pathlib import Path
+from textwrap import shorten
 from typing import Annotated, NamedTuple
 
 from msgspec import Meta, Struct, convert
@@ -15,11 +17,12 @@ from netsim.checkers.dice_fairness import CHI_SQUARE_MAX, ROLLS_MIN
 from netsim.checkers.house_edge import SIGMAS_MAX, EdgeEstimate
 from netsim.checkers.rules import RULES
 from netsim.runner.artifacts import REPORT_FILE, SCENARIO_FILE, format_command, query_sweep
+from netsim.scenario.counters import COUNTERS
 from netsim.scenario.plugin_file import NAME_PATTERN
 from netsim.scenario.replay_token import TOKEN_PATTERN
 from netsim.scenario.schema import Verdict
 from node.analysis.html_report import read_page_file
-from node.views.columns import wrap
+from node.views.columns import text_width, wrap
 from node.views.wording import plural
 
 PRINTED_SEEDS_MAX = 3
@@ -27,6 +30,10 @@ PRINTED_SEEDS_MAX = 3
 PAGE_SEEDS_MAX = 10_000
 """Limit on the seeds that the page lists, so that a browser can show it without delay."""
 WRAP_COLUMNS = 100
+SCREEN_ROWS, SCREEN_COLUMNS = 23, 80
+"""The room for a summary: a standard terminal, without the row of the next prompt."""
+BRIEF_CHARS_MAX = 150
+"""Limit on one message or list in a summary, so that it takes two rows."""
 VERDICT_TEXTS = {"ok": "PASSED", "violated": "VIOLATED", "unknown": "INCONCLUSIVE"}
 _SEEDS_QUERY = (
     "SELECT seed, verdict, text FROM seed"
@@ -94,6 +101,7 @@ class Summary(Struct):
     dice: dict[str, _Dice]
     dice_alarm: str
     unfinished: tuple[int, ...] = ()
+    lost: int = 0
 
 
 class _Finding(NamedTuple):
@@ -105,20 +113,58 @@ class _Finding(NamedTuple):
     rule: str = ""
 
 
+def format_briefly(sweep: Summary, directory: Path | None) -> str:
+    """Return a summary that fits on one screen, and that names the command for the full report.
+
+    Examples are left out first, and then the last findings. The first one is always shown.
+    """
+    findings = [*_findings(sweep, directory)]
+    coverage = [f"  {shorten(text, BRIEF_CHARS_MAX)}" for text in _brief_coverage(sweep)]
+    ending = ["", "Coverage:", *coverage]
+    if directory is not None:
+        command = format_command(["report", str(directory)], (), directory)
+        ending += f"full report: {command}", f"saved in {directory}"
+    choices = [(len(findings), examples) for examples in range(PRINTED_SEEDS_MAX + 1, 0, -1)]
+    choices += [(count, 1) for count in range(len(findings) - 1, 0, -1)]
+    lines: list[str] = []
+    for count, examples in choices:
+        lines = _head(sweep)
+        for heading, items, *_ in findings[:count]:
+            shown = [(shorten(text, BRIEF_CHARS_MAX), line) for text, line in items[:examples]]
+            lines += _finding_lines(shorten(heading, BRIEF_CHARS_MAX), shown)
+        if count < len(findings):
+            lines.append(f"and {plural(len(findings) - count, 'more finding')}")
+        lines += ending
+        if sum(ceil(text_width(line) / SCREEN_COLUMNS) or 1 for line in lines) <= SCREEN_ROWS:
+            break
+    return _join_printable(lines)
+
+
 def format_sweep(sweep: Summary, directory: Path | None) -> str:
-    """Return the text of the report. `directory` is None if the sweep could not be saved."""
-    lines = [
-        f"{sweep.name}: {sweep.verdict}{_caveat(sweep)}",
-        f"  {_totals(sweep)}",
-        f"  {sweep.note}",
-    ]
-    for finding in _findings(sweep, directory):
-        lines += ("", finding.heading)
-        for text, command in finding.items:
-            lines += (f"  {text}", f"    {command}") if command else (f"  {text}",)
+    """Return the text of the full report. `directory` is None if the sweep could not be saved."""
+    lines = _head(sweep)
+    for finding in _findings(sweep, directory, with_skipped=True):
+        lines += _finding_lines(finding.heading, finding.items)
     lines.append("")
     for text in _coverage(sweep):
         lines += wrap(text, WRAP_COLUMNS, indent=2)
+    return _join_printable(lines)
+
+
+def _head(sweep: Summary) -> list[str]:
+    verdict = f"{sweep.name}: {sweep.verdict}{_caveat(sweep)}"
+    return [verdict, f"  {_totals(sweep)}", f"  {sweep.note}"]
+
+
+def _finding_lines(heading: str, items: Sequence[tuple[str, str]]) -> Iterator[str]:
+    yield from ("", heading)
+    for text, command in items:
+        yield f"  {text}"
+        if command:
+            yield f"    {command}"
+
+
+def _join_printable(lines: Iterable[str]) -> str:
     return "\n".join("".join(c if c.isprintable() else " " for c in line) for line in lines)
 
 
@@ -139,7 +185,7 @@ def render_sweep(sweep: Summary, directory: Path, runs: Mapping[str, str]) -> by
         f'<div><h1>{title}</h1><div class="dim">{_totals(sweep)}</div>',
         f'<div class="dim">{escape(sweep.note)}</div></div></header>',
     ]
-    for heading, items, is_violation, rule in _findings(sweep, directory):
+    for heading, items, is_violation, rule in _findings(sweep, directory, with_skipped=True):
         style = "card why" if is_violation else "card why inconclusive"
         page.append(f'<section class="{style}"><h3>{escape(heading)}</h3><ul>')
         page += (f"<li>{escape(text)}<br><code>{escape(line)}</code>" for text, line in items)
@@ -163,6 +209,8 @@ def render_sweep(sweep: Summary, directory: Path, runs: Mapping[str, str]) -> by
 def _caveat(sweep: Summary) -> str:
     if sweep.verdict == "ok" and sweep.unknown:
         return f", but {sweep.unknown:,} of {sweep.seeds:,} seeds were inconclusive"
+    if sweep.verdict == "unknown" and sweep.lost:
+        return f", because a worker gave no result for {plural(sweep.lost, 'seed')}"
     return ""
 
 
@@ -173,6 +221,15 @@ def _totals(sweep: Summary) -> str:
         f"{sweep.unknown:,} inconclusive; {sweep.run_twice} run twice, "
         f"{len(sweep.mismatches)} nondeterministic"
     )
+
+
+def _brief_coverage(sweep: Summary) -> Iterator[str]:
+    """Yield the amount of play with the plug-ins' own counters, and what no seed has reached."""
+    names = [name for name in sweep.counters if name not in COUNTERS] + ["rolls", "bets_settled"]
+    counts = [f"{name} {count:,}" for name in names if (count := sweep.counters.get(name))]
+    yield ", ".join([f"{sweep.sim_seconds:,} s simulated in {sweep.wall_seconds:,} s", *counts])
+    if sweep.unreached:
+        yield f"never reached: {', '.join(sweep.unreached)}"
 
 
 def _coverage(sweep: Summary) -> Iterator[str]:
@@ -197,8 +254,13 @@ def _coverage(sweep: Summary) -> Iterator[str]:
     )
 
 
-def _findings(sweep: Summary, directory: Path | None) -> Iterator[_Finding]:
-    """Yield the violations, and then what the sweep did not test."""
+def _findings(
+    sweep: Summary, directory: Path | None, *, with_skipped: bool = False
+) -> Iterator[_Finding]:
+    """Yield the violations, and then what the sweep did not test.
+
+    The optional faults that did not happen decide no verdict, and need `with_skipped`.
+    """
 
     def command(seed: int, token: str = "") -> str:
         if directory is None:
@@ -230,9 +292,10 @@ def _findings(sweep: Summary, directory: Path | None) -> Iterator[_Finding]:
         yield _Finding("The seeds that had been running longest when the sweep stopped:", items)
     if sweep.unmet and not sweep.violated:  # A violation ends its run early.
         yield _Finding("Expected, but missing in every seed:", [(each, "") for each in sweep.unmet])
+    skipped = sweep.skipped if with_skipped else []
     for heading, groups in (
         ("Seeds that lacked what they needed (most seeds must be ok):", sweep.missing),
-        ("Seeds in which an optional fault or attack did not happen:", sweep.skipped),
+        ("Seeds in which an optional fault or attack did not happen:", skipped),
     ):
         items = []
         for group in groups:

@@ -17,7 +17,9 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import TypeAlias
 
-from node.system import OWN_PROCESS_GROUP
+import psutil
+
+from node.system import IS_WINDOWS, OWN_PROCESS_GROUP
 
 POLL_SECONDS = 1.0
 """Longest wait for a response. On Windows, Ctrl-C takes effect only when the wait ends."""
@@ -84,6 +86,16 @@ class Worker:
         with suppress(OSError):  # A closed pipe is EPIPE on POSIX and EINVAL on Windows.
             self._process.stdin.write(line + b"\n")
             self._process.stdin.flush()
+
+    def cpu_seconds(self) -> float | None:
+        """Return the CPU time that the worker has used, or None if it has exited."""
+        try:
+            process = psutil.Process(self._process.pid)
+            # On Windows, a virtual environment's python.exe starts the interpreter as its child.
+            processes = (process, *process.children()) if IS_WINDOWS else (process,)
+            return sum(sum(each.cpu_times()[:2]) for each in processes)
+        except psutil.Error:
+            return None
 
     def stop(self) -> int:
         """Kill the worker if it is still running, close its pipes, and return its exit code."""

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from consensus.protocol.effects import CertificateLogged, Committed, Persist, SnapshotLogged
 from consensus.protocol.messages import VoteKind
+from netsim.checkers.custom import ActiveFault
 from netsim.model.trace import Trace
 from netsim.scenario import schema as s
 from netsim.tiers.outcome import FaultRecord
@@ -241,6 +242,14 @@ class FaultLog:
         for span in [span for span in self._open if kind in span.ends_at]:
             if host in {span.node, WHOLE_TABLE}:
                 self.stop(span)
+
+    def active(self) -> list[ActiveFault]:
+        """Return the faults that are in force now, oldest first."""
+        nodes: dict[tuple[int, str, int], list[int]] = {}
+        for span in self._open:
+            key = span.injection.index, span.injection.fault.tag, span.start_ms
+            nodes.setdefault(key, []).extend(() if span.node == WHOLE_TABLE else (span.node,))
+        return [ActiveFault(kind, tuple(hit), ms) for (_, kind, ms), hit in nodes.items()]
 
     def records(self) -> Iterator[FaultRecord]:
         """Yield the faults and attacks that have happened.

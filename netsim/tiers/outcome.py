@@ -1,5 +1,6 @@
 """State and result types of a simulation run, shared by all three tiers."""
 
+import os
 import time
 import traceback
 from bdb import BdbQuit
@@ -153,7 +154,7 @@ class Run:
     """The statistics of all messages of each table, including those that were not retained."""
 
 
-class Outcome(msgspec.Struct, frozen=True, kw_only=True):
+class Outcome(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     """Final result of a run, with its verdict and the token that replays it.
 
     Attributes:
@@ -196,13 +197,19 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
     interruption: str = ""
     """Where the tester stopped the run, or ""."""
 
-    def assert_ok(self) -> None:
-        """Raise `AssertionError` with the reasons and the token, unless the verdict is ok."""
+    def assert_ok(self, runs: str | os.PathLike[str] = "runs") -> None:
+        """Raise `AssertionError` with the reasons and the token, unless the verdict is ok.
+
+        It first saves the run in a directory under `runs`, as `netsim run` does, and names that
+        directory. A copy of an outcome, such as one from another process, saves nothing.
+        """
         __tracebackhide__ = True  # pytest then shows the caller's line.
         if self.verdict != "ok":
             reasons = [violation.describe() for violation in self.violations]
             reasons = reasons or [f"missing: {missing}" for missing in self.missing]
             title = f"{self.name} seed {self.seed}: {self.verdict}"
+            if (save := self.__dict__.get("_save")) and (path := save(Path(runs).absolute(), self)):
+                reasons.append(f"saved in {path}")
             raise AssertionError("\n  ".join((title, *reasons, f"replay {self.token}")))
 
     def to_dict(self) -> dict[str, Any]:
@@ -212,3 +219,9 @@ class Outcome(msgspec.Struct, frozen=True, kw_only=True):
             "wall_seconds": round(self.wall_seconds, 3),
             "events_per_s": round(self.events / max(self.wall_seconds, 1e-6)),
         }
+
+
+def with_saver(outcome: Outcome, save: Callable[[Path, Outcome], Path | None]) -> Outcome:
+    """Make the outcome's `assert_ok` call `save(runs, outcome)`, and return the outcome."""
+    outcome.__dict__["_save"] = save  # A field would become part of the JSON result.
+    return outcome

@@ -78,7 +78,7 @@ def sweep_scenario(name: str, seeds: range, seconds: float, runs: Path) -> bool:
 
 def has_failed(sweep: Summary) -> bool:
     """Return True unless the sweep is ok, or is inconclusive only because it had few seeds."""
-    is_short = 0 < sweep.seeds == sweep.planned < CONCLUSIVE_SEEDS_MIN
+    is_short = 0 < sweep.seeds == sweep.planned < CONCLUSIVE_SEEDS_MIN and not sweep.lost
     return sweep.verdict == "violated" or (sweep.verdict == "unknown" and not is_short)
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from netsim.runner.sweep import Sweep, worker_failure_result
+from netsim.runner.sweep import Sweep, lost_result, worker_failure_result
 from netsim.runner.sweep_report import Summary
 from netsim.scenario.parse import parse_scenario
 from tests.fork_server import run_module
@@ -74,9 +74,15 @@ def test_sweep_may_be_inconclusive_only_if_it_is_short_and_complete(
 ) -> None:
     sweep = Sweep(parse_scenario(SHORT_SCENARIO), planned)
     for seed in range(seeds):
-        result = {**worker_failure_result(seed, "died", ""), "verdict": verdict}
+        result = {**worker_failure_result(seed, "L", ""), "verdict": verdict, "digest": "00"}
         sweep.add_result(seed, result, is_rerun=False)
     assert hunt.has_failed(msgspec.convert(sweep.to_dict(), Summary)) == has_failed
+
+
+def test_short_sweep_fails_if_a_worker_died() -> None:
+    sweep = Sweep(parse_scenario(SHORT_SCENARIO), 1)
+    sweep.add_result(1, lost_result(1, "its worker died"), is_rerun=False)
+    assert hunt.has_failed(msgspec.convert(sweep.to_dict(), Summary))
 
 
 def test_other_scenarios_leave_out_real_processes_and_many_tables() -> None:

@@ -35,7 +35,7 @@ FORMATS = {
     "Proofs": "cli.proofs",
     "Recordings": "recording.ring_buffer analysis.run_cache",
     "Bundles": "analysis.bundle storage.archive",
-    "Simulations": "netsim.runner.artifacts netsim.runner.report netsim.model.trace netsim.cli",
+    "Simulations": "netsim.runner.artifacts netsim.runner.report netsim.model.trace",
 }
 """The modules that write each format of the document. The prefix `node.` is left out."""
 OTHER_WRITERS = {

@@ -83,7 +83,7 @@ class CoreTierRun(TableRun):
         `TableRun` describes the other arguments.
         """
         super().__init__(scenario, seed, table, trace_limit, registry or Registry())
-        view = TableView(self.now_ms, self._nonfaulty_replicas)
+        view = TableView(self.now_ms, self._nonfaulty_replicas, self.log.active)
         self._monitor = InvariantMonitor(self.registry.invariants, view)
         self._rng = self.make_rng("world")
         self._healed_ms: int | None = None

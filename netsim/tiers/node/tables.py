@@ -350,7 +350,12 @@ class ObservedTables:
 
     def _add(self, table: Table) -> ObservedTable:
         chain_id, descriptor, equivocators = table.chain_id, table.descriptor, list[int]()
-        view = TableView(self.now_ms, lambda: self.honest_replicas(chain_id))
+        view = TableView(
+            self.now_ms,
+            lambda: self.honest_replicas(chain_id),
+            self.log.active,
+            lambda slot: self.by_chain[chain_id].hosts[slot],
+        )
         earlier, lineage, validators = None, Lineage(table), [*descriptor.validators]
         for origin in descriptor.origins[-1:]:
             earlier = self.by_chain[origin.chain_id]

@@ -163,9 +163,9 @@ def test_dask_sweep_equals_local_sweep_although_a_worker_is_killed_and_ends_at_c
     summary, rows = finish(sweep)
     assert [row[:3] for row in rows] == [
         *((seed, "ok", "") for seed in seeds[:-1]),
-        (seeds[-1], "violated", "died"),
+        (seeds[-1], "unknown", ""),
     ]
-    assert (sweep.returncode, summary["mismatches"], rows[1][3]) == (1, [], rows[1][5])
+    assert (sweep.returncode, summary["mismatches"], rows[1][3]) == (2, [], rows[1][5])
     assert (summary, rows) == finish(cluster.start_sweep(*options, is_local=True))
 
     for path in cluster.directory.glob("*.pid"):

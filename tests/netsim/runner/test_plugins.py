@@ -71,7 +71,7 @@ def test_guide_finds_replays_and_shrinks_a_planted_bug(netsim: Netsim) -> None:
     passing, _, failing, replay, shrink = COMMANDS
     code, out = netsim(failing)
     assert code == 1
-    assert re.search(r"prompt-conviction: node \d .* \(checks.py, line 16\)", out)
+    assert re.search(r"prompt-conviction: node \d .* \(checks.py, line 17\)", out)
     token = out.split()[-1]
     assert netsim(replay.replace("TOKEN", token))[0] == 1
     code, out = netsim(shrink.replace("TOKEN", token))
@@ -86,12 +86,17 @@ def test_guide_finds_replays_and_shrinks_a_planted_bug(netsim: Netsim) -> None:
     assert netsim(passing)[0] == 0  # The bug has been removed again.
 
 
-@pytest.mark.slow
-@pytest.mark.simulation
+@pytest.mark.process
 def test_pytest_example_of_the_guide_passes() -> None:
     tests = runpy.run_path("test_mine.py")
     tests["test_double_voter_is_convicted"](3)
     tests["test_invariant_detects_a_missing_conviction"]()
+
+
+def test_guide_imports_only_public_names_except_for_the_target_of_its_patch() -> None:
+    imports = re.findall(r"^from (\S+) import (.*)", GUIDE, re.MULTILINE)
+    assert [names for module, names in imports if module != "netsim"] == ["EvidencePool"]
+    assert "table.replicas" not in GUIDE
 
 
 @pytest.mark.process

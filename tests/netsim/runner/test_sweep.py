@@ -21,6 +21,7 @@ from netsim.runner.fingerprint import fingerprint_code
 from netsim.runner.sweep import (
     Sweep,
     local_engine,
+    lost_result,
     parse_seeds,
     run_seed,
     run_sweep,
@@ -83,8 +84,10 @@ def test_seed_whose_worker_dies_is_reported_and_other_seeds_still_run(
     monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
     sweep = sweep_seeds(range(1, 6))
     assert sorted(sweep.results) == [1, 2, 3, 4, 5]
-    [failure] = sweep.to_dict()["failures"]
-    assert (failure["seed"], failure["rule"]) == (3, "died")
+    summary = sweep.to_dict()
+    assert (summary["verdict"], summary["ok"], summary["failures"]) == ("unknown", 4, [])
+    [lost] = summary["missing"]
+    assert (lost["seed"], lost["text"]) == (3, "a result, because its worker died (exit 9)")
 
 
 @pytest.mark.process
@@ -105,7 +108,7 @@ def test_seed_gets_one_more_attempt_only_if_its_worker_was_killed(
     )
     monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
     sweep = sweep_seeds(range(1, 4))
-    assert [sweep.results[seed]["verdict"] for seed in (1, 2, 3)] == ["ok", "violated", "violated"]
+    assert [sweep.results[seed]["verdict"] for seed in (1, 2, 3)] == ["ok", "unknown", "unknown"]
     assert [(tmp_path / seed).read_text() for seed in "123"] == ["xx", "xx", "x"]
 
 
@@ -146,25 +149,67 @@ def test_sweep_that_is_interrupted_before_its_last_rerun_is_not_ok() -> None:
 
 
 @pytest.mark.process
-def test_seed_that_exceeds_timeout_is_reported_as_hung(monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    ("code", "verdict", "rules"),
+    [("sum(range(10**15))", "violated", ["hung"]), ("time.sleep(600)", "unknown", [])],
+)
+def test_seed_without_an_end_has_hung_only_if_it_uses_the_cpu(
+    code: str, verdict: str, rules: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
     worker_code = (
         "import time, netsim.runner.sweep as c\n"
         "run = c.run_seed\n"
-        "c.run_seed = lambda t, s, p: time.sleep(60) if s == 2 else run(t, s, p)\n"
+        f"c.run_seed = lambda t, s, p: {code} if s == 2 else run(t, s, p)\n"
         "c.run_worker()"
     )
     monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
     sweep, usual_s = Sweep(parse_scenario(SHORT_SCENARIO), 3), sweep_module.SEED_TIMEOUT_SECONDS
 
     def shorten_timeout_of_seed_2(_results: object) -> None:
-        timeout_s = 1 if len(sweep.results) == 1 else usual_s
+        timeout_s = 3 if len(sweep.results) == 1 else usual_s
         monkeypatch.setattr(sweep_module, "SEED_TIMEOUT_SECONDS", timeout_s)
 
     with local_engine(1) as engine:
         run_sweep(sweep, [1, 2, 3], engine, on_progress=shorten_timeout_of_seed_2)
-    assert sorted(sweep.results) == [1, 2, 3]
-    [failure] = sweep.to_dict()["failures"]
-    assert (failure["seed"], failure["rule"]) == (2, "hung")
+    assert [sweep.results[seed]["verdict"] for seed in (1, 2, 3)] == ["ok", verdict, "ok"]
+    assert (sweep.verdict, [*sweep.to_dict()["rules"]]) == (verdict, rules)
+
+
+@pytest.mark.process
+def test_seed_that_gets_little_cpu_may_take_longer_than_the_limit(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    worker_code = (
+        "import time, netsim.runner.sweep as c\n"
+        "def starve(text, seed, plugins):\n"
+        "    for _ in range(10):\n"
+        "        time.sleep(0.5)\n"
+        "        until = time.process_time() + 0.03\n"
+        "        while time.process_time() < until: pass\n"
+        "    return {'seed': seed}\n"
+        "c.run_seed = starve\n"
+        "c.run_worker()"
+    )
+    monkeypatch.setattr(sweep_module, "_WORKER_CODE", worker_code)
+    request = json.dumps((SHORT_SCENARIO, {}, fingerprint_code(()))).encode()
+    with local_engine(1) as engine:
+        assert engine.submit(request, 1, False, 3).result() == {"seed": 1}
+
+
+@pytest.mark.process
+def test_hung_worker_ends_itself_without_its_parent() -> None:
+    code = (
+        "import netsim.runner.sweep as c\n"
+        "def spin(*_):\n"
+        "    while True: pass\n"
+        "c.run_seed, c.SEED_TIMEOUT_SECONDS = spin, 0.1\n"
+        "c.run_worker()"
+    )
+    lines = json.dumps([SHORT_SCENARIO, {}, {}]).encode() + b"\n1\n"
+    worker = subprocess.run(
+        [sys.executable, "-c", code], input=lines, capture_output=True, check=False
+    )
+    assert (worker.returncode, worker.stderr) == (1, b"")
 
 
 @pytest.mark.simulation
@@ -172,9 +217,15 @@ def test_worker_death_during_rerun_is_not_reported_as_digest_mismatch() -> None:
     sweep = Sweep(parse_scenario(SHORT_SCENARIO), 1)
     sweep.add_result(20, run_seed(SHORT_SCENARIO, 20, {}), is_rerun=False)
     assert sweep.verdict == "ok"
-    sweep.add_result(20, worker_failure_result(20, "died", "a worker process died"), is_rerun=True)
-    assert sweep.mismatches == []
-    assert [failure["rule"] for failure in sweep.to_dict()["failures"]] == ["died"]
+    sweep.add_result(20, lost_result(20, "its worker died"), is_rerun=True)
+    assert (sweep.mismatches, sweep.verdict) == ([], "unknown")
+
+
+def test_worker_death_during_rerun_hides_no_violation() -> None:
+    sweep = Sweep(parse_scenario(SHORT_SCENARIO), 1)
+    sweep.add_result(20, worker_failure_result(20, "L", "") | {"digest": "00"}, is_rerun=False)
+    sweep.add_result(20, lost_result(20, "its worker died"), is_rerun=True)
+    assert sweep.verdict == "violated"
 
 
 @pytest.mark.process

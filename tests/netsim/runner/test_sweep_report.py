@@ -1,6 +1,7 @@
 """The report of a sweep: its groups, its commands, and its page."""
 
 import json
+import math
 import os
 import re
 import sqlite3
@@ -10,15 +11,18 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any
 
+import msgspec
 import pytest
 from click.testing import CliRunner
 
+from netsim import report
 from netsim.checkers.house_edge import table_sums
 from netsim.checkers.rules import RULES
 from netsim.cli import EXIT_USAGE, cli
 from netsim.runner import artifacts
-from netsim.runner.report import ReportError, report_on
+from netsim.runner.report import ReportError, sweep_text
 from netsim.runner.sweep import LISTED_MAX, Sweep, save_sweep, worker_failure_result
+from netsim.runner.sweep_report import Summary, format_briefly
 from netsim.scenario.counters import COUNTERS
 from netsim.scenario.parse import parse_scenario
 from netsim.scenario.reachable import reachable_counters
@@ -46,6 +50,11 @@ def patch(patcher):
 """
 
 
+def report_on(directory: Path) -> str:
+    report(directory)
+    return sweep_text(directory)
+
+
 def shell(command: str, directory: Path) -> subprocess.CompletedProcess[str]:
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     return subprocess.run(
@@ -66,10 +75,9 @@ def test_pasted_commands_repeat_a_planted_bug_after_its_plugin_is_gone(tmp_path:
     )
     (tmp_path / "own/bug.py").unlink()
     assert f"G5, violated by 2 seeds. {RULES['G5']}" in sweep.stdout, sweep.stderr
-    report = shell('netsim report "my runs/sweep-crashes-1-2"', tmp_path)
-    # Only the elapsed time differs, because saving takes some.
-    assert report.stdout.splitlines()[:-3] == sweep.stdout.splitlines()[:-2]
-    (text, command), _ = re.findall(r"seed \d at \d+ ms: (.*)\n +(.*)", report.stdout)
+    full = shell('netsim report "my runs/sweep-crashes-1-2"', tmp_path)
+    assert full.stdout.startswith(sweep.stdout.partition("Coverage:")[0])
+    (text, command), _ = re.findall(r"seed \d at \d+ ms: (.*)\n +(.*)", full.stdout)
     assert "netsim1" not in command
     replay = shell(command, tmp_path)
     assert (replay.returncode, replay.stderr) == (1, "")
@@ -77,7 +85,7 @@ def test_pasted_commands_repeat_a_planted_bug_after_its_plugin_is_gone(tmp_path:
     without_plugin = shell(command.partition(" --plugin")[0], tmp_path)
     assert "needs the plug-in bug.py" in without_plugin.stderr
 
-    page = tmp_path / report.stdout.splitlines()[-1]
+    page = tmp_path / full.stdout.splitlines()[-1]
     (link,) = re.findall(r'href="([^"]+)"', page.read_text("utf-8"))
     assert text in (page.parent / link).read_text("utf-8")
 
@@ -89,7 +97,12 @@ def test_pasted_commands_repeat_a_planted_bug_after_its_plugin_is_gone(tmp_path:
 
 
 def result(seed: int, rule: str = "", **fields: Any) -> dict[str, Any]:
-    return {**worker_failure_result(seed, rule, f"{rule} failed"), "token": TOKEN, **fields}
+    return {
+        **worker_failure_result(seed, rule, f"{rule} failed"),
+        "token": TOKEN,
+        "digest": "00",
+        **fields,
+    }
 
 
 def sweep_of(*results: dict[str, Any]) -> Sweep:
@@ -153,6 +166,22 @@ def test_sweep_is_ok_only_if_most_seeds_are(lacking: int, verdict: str, tmp_path
     unknown = PASSED | {"verdict": "unknown", "missing": ["fault 1"]}
     sweep = sweep_of(*(result(n, **(unknown if n < lacking else PASSED)) for n in range(1_000)))
     assert report_on(save_sweep(tmp_path, sweep, [0])).startswith(f"crashes: {verdict}\n")
+
+
+@pytest.mark.parametrize("rules", [0, 1, 2, 30])
+def test_summary_fits_on_one_screen(rules: int) -> None:
+    texts = [f"fault {letter} ({'long ' * 60})" for letter in "abcdefghijklmnopqrstuvwxyz"]
+    unknown = PASSED | {"verdict": "unknown", "missing": texts, "digest": "00"}
+    sweep = sweep_of(
+        *(result(seed, f"rule-{seed // 5} {'word ' * 80}") for seed in range(5 * rules)),
+        *(result(seed, **PASSED, skipped=texts) for seed in range(200, 300)),
+        result(300, **unknown),
+    )
+    text = format_briefly(msgspec.convert(sweep.to_dict(), Summary), Path("runs", "sweep-0-999"))
+    assert sum(math.ceil(len(line) / 80) or 1 for line in text.splitlines()) < 24
+    assert ("rule-0" in text, "more finding" in text) == (rules > 0, rules > 1)
+    assert "netsim replay" in text
+    assert "netsim report runs" in text
 
 
 @pytest.mark.parametrize(("uses", "verdict"), [(0, "unknown"), (1, "ok")])
