@@ -11,7 +11,7 @@ from importlib.util import find_spec
 from pathlib import Path
 
 from consensus.protocol.effects import Send
-from consensus.protocol.messages import FrameType, VoteKind
+from consensus.protocol.messages import Body, FrameType, Header, VoteKind, VotePayload
 from netsim.byzantine.consensus_attacks import (
     Adversary,
     HonestStrategy as Strategy,
@@ -38,12 +38,12 @@ from node.game.craps.bets import CrapsBet
 from node.game.operations import Leave, PassDice, PlaceBet, Ready, Roll, Sit, TakeDown
 
 __all__ = [
-    "ActiveFault", "Adversary", "Behavior", "CrapsBet", "EventCounter", "FaultRecord", "FrameType",
-    "Invariant", "Leave", "OperatorError", "Outcome", "PassDice", "Patcher", "PlaceBet",
-    "PluginError", "RandomPlayer", "Ready", "Roll", "Scenario", "ScenarioError", "Send", "Shrunk",
-    "Sit", "Strategy", "SweepOutcome", "TableView", "TakeDown", "Violation", "VoteKind",
-    "load_scenario", "parse_scenario", "read_proposal", "read_vote", "report", "send_to_all",
-    "shrink", "simulate", "sweep",
+    "ActiveFault", "Adversary", "Behavior", "Body", "CrapsBet", "EventCounter", "FaultRecord",
+    "FrameType", "Header", "Invariant", "Leave", "OperatorError", "Outcome", "PassDice", "Patcher",
+    "PlaceBet", "PluginError", "RandomPlayer", "Ready", "Roll", "Scenario", "ScenarioError", "Send",
+    "Shrunk", "Sit", "Strategy", "SweepOutcome", "TableView", "TakeDown", "Violation", "VoteKind",
+    "VotePayload", "load_scenario", "parse_scenario", "read_proposal", "read_vote", "report",
+    "send_to_all", "shrink", "simulate", "sweep",
 ]  # fmt: skip
 
 

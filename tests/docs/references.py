@@ -153,8 +153,10 @@ def python_reference() -> Iterator[str]:
         yield introduction
         options = "   :members:\n"
         if module == "netsim.api":
-            options += "   :exclude-members: Send\n"  # Sphinx describes a class only once.
-            yield "`Send` is the same class as in [consensus](#consensus)."
+            # Sphinx describes a class only once.
+            options += "   :exclude-members: Body, Header, OperatorError, Send\n"
+            yield "`Body`, `Header` and `Send` are the same classes as in [consensus](#consensus)."
+            yield "`OperatorError` is the same class as in `node.api`."
         yield f"```{{eval-rst}}\n.. automodule:: {module}\n{options}```"
 
 
