@@ -32,11 +32,18 @@ _HEADER = Struct("!2x5H")
 _IS_RESPONSE = 0x8000
 
 
+class LimitedZeroconf(Zeroconf):
+    """An instance to which the limits apply. Those of an embedding program have none."""
+
+
 class _LimitedListener(AsyncListener):
     @override
     def datagram_received(
         self, data: bytes, addrs: tuple[str, int] | tuple[str, int, int, int]
     ) -> None:
+        if not isinstance(self.zc, LimitedZeroconf):
+            super().datagram_received(data, addrs)
+            return
         if len(data) < _HEADER.size:
             return
         flags, *counts = _HEADER.unpack_from(data)
@@ -65,5 +72,5 @@ def limited_zeroconf(hosts: Sequence[str]) -> Zeroconf:
     """
     if hosts:
         with suppress(RuntimeError):  # An address has just gone away.
-            return Zeroconf(interfaces=hosts)
+            return LimitedZeroconf(interfaces=hosts)
     raise OSError(errno.ENETDOWN, "no interface has an address")

@@ -5,10 +5,11 @@ import struct
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
+from zeroconf import Zeroconf
 from zeroconf.asyncio import AsyncZeroconf
 
 from node.network.mdns import PORT, SERVICE
-from node.network.mdns_limits import BURST_BYTES, CACHED_RECORDS_MAX, ENTRIES_MAX
+from node.network.mdns_limits import BURST_BYTES, CACHED_RECORDS_MAX, ENTRIES_MAX, LimitedZeroconf
 
 
 def response(first: int, count: int, service: str = SERVICE) -> bytes:
@@ -18,9 +19,9 @@ def response(first: int, count: int, service: str = SERVICE) -> bytes:
     return struct.pack("!6H", 0, 0x8400, 0, count, 0, 0) + b"".join(records)
 
 
-def records_cached_after(*datagrams: bytes) -> int:
+def records_cached_after(*datagrams: bytes, kind: type[Zeroconf] = LimitedZeroconf) -> int:
     async def main() -> int:
-        async with AsyncZeroconf(["127.0.0.1"], unicast=True) as client:
+        async with AsyncZeroconf(zc=kind(["127.0.0.1"], unicast=True)) as client:
             await client.zeroconf.async_wait_for_start()
             for data in datagrams:
                 client.zeroconf.engine.protocols[0].datagram_received(data, ("127.0.0.1", PORT))
@@ -43,6 +44,10 @@ def test_cache_stops_growing_at_its_limit() -> None:
 def test_other_services_take_no_room_from_tables() -> None:
     printers = (response(number, 1, "_ipp._tcp.local.") for number in range(CACHED_RECORDS_MAX))
     assert records_cached_after(*printers, response(0, 5)) == 5
+
+
+def test_zeroconf_of_an_embedding_program_still_finds_other_services() -> None:
+    assert records_cached_after(response(0, 3, "_ipp._tcp.local."), kind=Zeroconf) == 3
 
 
 def test_flood_is_dropped_unread_and_the_limit_recovers(monkeypatch: pytest.MonkeyPatch) -> None:
