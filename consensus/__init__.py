@@ -16,4 +16,4 @@ else:
         return getattr(import_module("consensus.api"), name)
 
     def __dir__() -> list[str]:
-        return [*{*globals(), *__getattr__("__all__")}]
+        return sorted({*globals(), *__getattr__("__all__")})

@@ -19,4 +19,4 @@ else:
         return getattr(import_module("netsim.api"), name)
 
     def __dir__() -> list[str]:
-        return [*{*globals(), *__getattr__("__all__")}]
+        return sorted({*globals(), *__getattr__("__all__")})
