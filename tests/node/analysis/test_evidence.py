@@ -80,6 +80,7 @@ def test_problem_report_shows_a_failover_without_the_phone_s_name(
 async def test_silent_phone_is_noticed_and_a_flood_of_refusals_is_only_counted(
     tmp_path: Path, mock_clock: MockClock, caplog: pytest.LogCaptureFixture
 ) -> None:
+    caplog.set_level("INFO")
     mock_clock.rate = 1
     async with hosting_lobby(tmp_path, seconds=600) as host:
         await host.start_game()

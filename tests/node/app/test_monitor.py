@@ -122,6 +122,7 @@ async def test_missing_server_for_phones_and_full_disk_are_unhealthy(
 async def test_table_without_a_quorum_is_unhealthy_until_it_returns(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
+    caplog.set_level("INFO")
     monkeypatch.setattr("node.app.verdict.STALL_MS", 500)
     monkeypatch.setattr("node.app.monitor.WARNINGS_POLL_SECONDS", 1)
     stored, keys, _ = make_table(4, params=encode_params(GameParams()))

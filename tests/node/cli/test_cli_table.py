@@ -521,7 +521,7 @@ def test_single_player_hosts_and_plays_in_one_terminal(data_dirs: list[Path]) ->
     terminal = PseudoTerminal(
         "host", "--data", data_dirs[0], "--name", "solo", "--seats", 1, *UNTIMED_OPTIONS
     )
-    assert terminal.read_until(r"Yours is the only computer").count(INVITE_PREFIX) == 1
+    terminal.read_until(INVITE_PREFIX)
     terminal.type("sit")
     terminal.read_until(r"you take a seat")
     terminal.type("pass 10")

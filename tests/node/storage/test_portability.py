@@ -95,6 +95,6 @@ def test_configuration_saved_by_a_windows_editor_is_read(tmp_path: Path) -> None
 def test_log_rotates_while_another_program_has_it_open(tmp_path: Path) -> None:
     (path := tmp_path / LOG_FILE).write_bytes(bytes(LOG_BYTES_MAX))
     with path.open("rb"), logging_to(tmp_path):
-        logging.getLogger(__name__).warning("first line")
+        logging.getLogger("node.x").warning("first line")
     assert path.read_bytes().endswith(b'"first line"\n')
     assert path.stat().st_size < LOG_BYTES_MAX == (tmp_path / f"{LOG_FILE}.1").stat().st_size
