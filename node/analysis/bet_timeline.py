@@ -4,9 +4,11 @@ The agreed facts are the same ones that `bitcraps prove --bet` proves to a third
 are those at which the recording node saw each event.
 """
 
-from collections import defaultdict
+from collections import defaultdict, deque
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
+from dataclasses import dataclass, field
+from typing import NamedTuple
 
 from consensus.crypto.signing import Envelope
 from consensus.encoding import DecodeError, decode_as
@@ -16,14 +18,14 @@ from consensus.vss.reveal import RevealPayload
 from node.analysis.bet_delays import DelayTracker, delay_lines
 from node.analysis.bet_transcript import explain_without_replay
 from node.analysis.run_summaries import node_reports
-from node.analysis.sources import Recording, Step
+from node.analysis.sources import Recording, RunStarted, Step
 from node.analysis.tables import SHORT_ID_CHARS
 from node.analysis.traffic import read_traffic
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
-from node.game.receipts import BlockResult, RollResult, describe
+from node.game.receipts import BetResult, RollResult, describe
 from node.game.registry import outcome_name, valid_rules
-from node.game.rules import BetKey
+from node.game.rules import BetKey, GameRules
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.prover import accepted_bet
 from node.proofs.receipt import ExecutedOperation, find_operation, operation_text
@@ -38,8 +40,49 @@ from node.replica.state import ChainState
 from node.time_format import format_date, format_exact_time
 from node.views.wording import roll_text
 
-_Blocks = Iterator[tuple[Committed, BlockResult, Replica]]
-"""The executed blocks of a replay, each with the replica that executed it."""
+_Blocks = Iterator[tuple[Committed, ChainState, Replica]]
+"""The final blocks of a replay, each with the state after it and the replica that executed it.
+
+A replica that catches up finalizes many blocks for one input, so its own state may be a later one.
+"""
+
+
+class BetRoll(NamedTuple):
+    """A roll that affected a bet, with the bet's result as numbers and in words."""
+
+    height: int
+    session: int
+    row: BetResult
+    text: str
+
+
+@dataclass(slots=True)
+class BetEnd:
+    """What became of a bet that the table accepted.
+
+    Attributes:
+        taken_down: The height of the block in which it left the layout undecided, or 0.
+        is_open: True if it is still on the layout when the recording ends.
+    """
+
+    rolls: list[BetRoll] = field(default_factory=list)
+    taken_down: int = 0
+    is_open: bool = False
+
+
+def bet_end(sources: Sequence[Recording], bet_id: BetId, since_ms: int) -> BetEnd | None:
+    """Return the end of a bet that no node had finalized at `since_ms`, from any recording.
+
+    Returns None if no recording can be replayed through the bet's block.
+    """
+    open_ends = []
+    for source in sources:
+        timeline = _BetTimeline(source, bet_id, since_ms)
+        timeline.follow()
+        if timeline.lines and not timeline.end.is_open:
+            return timeline.end
+        open_ends += [timeline.end] * bool(timeline.lines)
+    return max(open_ends, key=lambda end: len(end.rolls), default=None)
 
 
 def explain_bet(sources: Sequence[Recording], bet_id: BetId) -> tuple[list[str], list[str]]:
@@ -85,8 +128,10 @@ def _follow_bet(source: Recording, bet_id: BetId, gaps: list[str]) -> _BetTimeli
 class _BetTimeline:
     """Replays a recording and collects the lines that concern one bet."""
 
-    def __init__(self, source: Recording, bet_id: BetId) -> None:
+    def __init__(self, source: Recording, bet_id: BetId, since_ms: int = 0) -> None:
         self.source = source
+        self.end = BetEnd()
+        self._since_ms = since_ms
         self.lines: list[str] = []
         self.final_ms = 0
         """Wall-clock time at which this node finalized the block that placed the bet."""
@@ -112,34 +157,45 @@ class _BetTimeline:
     def follow(self) -> None:
         """Replay up to the bet's block, and from there until the bet has ended."""
         blocks = self._replay()
-        for block, result, replica in blocks:
+        for block, state, replica in blocks:
             if block.height == self._bet_id.height:
-                done = find_operation(block.body, result, self._bet_id.index)
+                done = find_operation(block.body, state.result, self._bet_id.index)
                 self._describe_submission(done, block, replica)
                 if bets_of(done.operation) and not done.receipt.code:
-                    self._follow_to_end(accepted_bet(done, self._bet_id), replica.final, blocks)
+                    self._follow_to_end(accepted_bet(done, self._bet_id), state, blocks)
                 return
 
     def _replay(self) -> _Blocks:
-        """Yield each executed block, and note the inputs between them."""
-        block = None
-        for step in self.source.replay():
+        """Yield each final block once, and note the inputs between them."""
+        finalized, height = deque[tuple[Committed, ChainState]](), 0
+        for step in self.source.replay(since_ms=self._since_ms):
             if isinstance(step, Gap):
                 self.gaps.append(step.text)
                 self.is_cut_off = bool(self.lines)
             if self.is_cut_off:
                 return
+            if isinstance(step, RunStarted) and step.playback:
+                finalized.clear()
+                step.playback.replica.on_final = lambda block, state, _: finalized.append(
+                    (block, state)
+                )
             if not isinstance(step, Step):
                 continue
             self._record_input(step)
             for effect in step.effects:
                 if isinstance(effect, Send):
                     self._record_action(effect.frame)
-                elif isinstance(effect, Committed):
-                    block = effect
                 elif isinstance(effect, BlockExecuted):
-                    assert block is not None, "a block is finalized before it is executed"
-                    yield block, effect.result, step.playback.replica
+                    block, state = finalized.popleft()
+                    if self.lines and block.height > height + 1:
+                        self.gaps.append(
+                            f"a node skipped blocks {height + 1} to {block.height - 1}"
+                        )
+                        self.is_cut_off = True
+                        return
+                    if block.height > height:  # A node may finalize a block again after a crash.
+                        height = block.height
+                        yield block, state, step.playback.replica
 
     def _record_input(self, step: Step) -> None:
         replica, entry = step.playback.replica, step.entry
@@ -200,42 +256,46 @@ class _BetTimeline:
         if done.receipt.code:
             self._add_line(f"the table refused it: {describe(done.receipt, rules)}")
 
-    def _follow_to_end(self, placed: PlaceBet, state: ChainState, blocks: _Blocks) -> None:
-        """Describe the effect of `blocks` on a bet that is on the layout in `state`."""
+    def _follow_to_end(self, placed: PlaceBet, start: ChainState, blocks: _Blocks) -> None:
+        """Describe the effect of `blocks` on a bet that is on the layout in `start`."""
         tracker, slot = BetTracker(self.player, placed, self._bet_id), placed.session
-        session = ProvedSession.of(state, slot)
-        for block, result, replica in blocks:
-            for roll in result.rolls:
+        session = ProvedSession.of(start, slot)
+        for block, state, replica in blocks:
+            for roll in state.result.rolls:
                 if roll.session == slot:
                     proved = ProvedRoll(height=block.height, result=roll, proved=session)
-                    self._describe_roll(tracker, proved, replica)
+                    self._describe_roll(tracker, proved, state, valid_rules(replica.setup.params))
             if tracker.is_decided:
                 table = replica.setup.chain_id.hex()[:SHORT_ID_CHARS]
                 command = f"bitcraps prove --table {table} --bet {self._bet_id.text}"
                 file = f"{table}-{self._bet_id.text}.proof"  # `--out` replaces no file.
                 self.lines.append(f"proof: {command} --out {file}; bitcraps verify {file}")
                 return
-            if slot in result.closed:
+            if slot in state.result.closed:
                 self.delays.on_betting_closed()
-                closed = replica.final.closed
+                closed = state.closed
                 self._pending_rolls = [number for number in closed if slot in closed[number]]
                 self._pending_lines.append(
                     _line(self._ms, f"betting closed in block {block.height}")
                 )
-            session = ProvedSession.of(replica.final, slot)
+            session = ProvedSession.of(state, slot)
             if tracker.find(session) is None:
+                self.end.taken_down = block.height
                 self._add_line(
                     f"the bet was taken down in block {block.height}, before a roll decided it"
                 )
                 return
+        self.end.is_open = True
         self.lines.append("the bet is still on the layout at the end of the recording")
         if read_traffic(self.source).notes_of(Moved):
             command = f"bitcraps prove --bet {self._bet_id.text}"
             self.lines.append(f"the game then moved to another table: `{command}` follows it there")
 
-    def _describe_roll(self, tracker: BetTracker, roll: ProvedRoll, replica: Replica) -> None:
+    def _describe_roll(
+        self, tracker: BetTracker, roll: ProvedRoll, state: ChainState, rules: GameRules
+    ) -> None:
         self.delays.on_roll()
-        name = outcome_name(valid_rules(replica.setup.params), roll.result.dice)
+        name = outcome_name(rules, roll.result.dice)
         dice = roll_text(roll.result.dice, name)
         if tracker.row_of(roll.result, roll.proved) is None:
             change = _board_change_text(roll.result, roll.proved)
@@ -243,11 +303,13 @@ class _BetTimeline:
         else:
             self.lines += self._pending_lines
             tracker.apply_roll(roll)
-            self._add_line(f"rolled {dice}: {self._payout_text(tracker, replica)}")
+            text = self._payout_text(tracker, state, rules)
+            self.end.rolls.append(BetRoll(roll.height, roll.result.session, tracker.rows[-1], text))
+            self._add_line(f"rolled {dice}: {text}")
         self._pending_rolls, self._pending_lines = [], []
 
-    def _payout_text(self, tracker: BetTracker, replica: Replica) -> str:
-        row, rules = tracker.rows[-1], valid_rules(replica.setup.params)
+    def _payout_text(self, tracker: BetTracker, state: ChainState, rules: GameRules) -> str:
+        row = tracker.rows[-1]
         if row.lost:
             outcome = f"the bet lost {row.lost:,}"
         elif row.profit:
@@ -256,7 +318,7 @@ class _BetTimeline:
             outcome = f"the bet's {row.returned:,} chips were returned"
         else:
             outcome = f"the bet moved to {rules.bet_name(BetKey(row.new_kind, row.new_number))}"
-        stack = f"{replica.final.game.accounts[row.player].chips:,} after block {tracker.height}"
+        stack = f"{state.game.accounts[row.player].chips:,} after block {tracker.height}"
         if row.returned:
             return f"{outcome}; {row.returned:,} chips went to the player's stack, which is {stack}"
         return f"{outcome}; the player's stack is {stack}"

@@ -1,7 +1,7 @@
 """Describe frames and finalized blocks in words, for recordings and for the simulator's trace."""
 
 from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 from typing import NamedTuple, TypeAlias
 
 from consensus.crypto.signing import Envelope, parse_envelope
@@ -27,7 +27,7 @@ from consensus.protocol.messages import (
 from consensus.vss.dealing import AckPayload, DealHeader
 from consensus.vss.reveal import RevealPayload
 from node.game.operations import PlaceBet, PlaceBets, Reduce, TakeDown, Working
-from node.game.receipts import BlockResult, describe
+from node.game.receipts import BetResult, BlockResult, RollResult, describe
 from node.game.registry import outcome_name, valid_rules
 from node.game.rules import GameRules
 from node.proofs.receipt import operation_text, operations_of
@@ -105,14 +105,7 @@ class Describer:
         for session in result.closed:
             yield "betting-closed", -1, f"in session {session}"
         for roll in result.rolls:
-            gains = Counter[int]()
-            for bet in roll.bets:
-                gains[bet.player] += bet.profit - bet.lost - bet.vig - bet.rake
-            dice = roll_text(roll.dice, outcome_name(rules, roll.dice))
-            text = f"{roll.number} is {dice or roll.failure}"
-            for slot, gain in sorted(gains.items()):
-                text += f"; {names.get(slot, f'player {slot}')} {gain:+,}" if gain else ""
-            yield "roll", -1, text
+            yield "roll", -1, roll_summary(roll, rules, names)
 
     def validator_name(self, index: int) -> str:
         """Return the nickname of the validator with this index in the current validator set.
@@ -181,6 +174,28 @@ class Describer:
 
 def _rules_and_names(replica: Replica) -> tuple[GameRules, dict[int, str]]:
     return valid_rules(replica.setup.params), replica.final.membership.names()
+
+
+def net_chips(row: BetResult) -> int:
+    """Return the chips that a roll has won for a bet, or lost as a negative number."""
+    return row.profit - row.lost - row.vig - row.rake
+
+
+def gains_in(roll: RollResult) -> Counter[int]:
+    """Return the `net_chips` of each player whose bets a roll has affected, by slot."""
+    gains = Counter[int]()
+    for bet in roll.bets:
+        gains[bet.player] += net_chips(bet)
+    return gains
+
+
+def roll_summary(roll: RollResult, rules: GameRules, names: Mapping[int, str]) -> str:
+    """Describe a roll: its number, its dice and what each player won or lost."""
+    dice = roll_text(roll.dice, outcome_name(rules, roll.dice))
+    text = f"{roll.number} is {dice or roll.failure}"
+    for slot, gain in sorted(gains_in(roll).items()):
+        text += f"; {names.get(slot, f'player {slot}')} {gain:+,}" if gain else ""
+    return text
 
 
 def short_hash(block_digest: bytes) -> str:

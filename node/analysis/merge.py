@@ -8,10 +8,12 @@ import heapq
 from collections import Counter, defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import closing
+from functools import partial
 from pathlib import Path
 from zlib import decompress
 
 from msgspec.msgpack import decode
+from msgspec.structs import replace
 
 from node.analysis.run_cache import map_runs_cached
 from node.analysis.sources import Recording
@@ -67,7 +69,9 @@ def merged_events(
     names: tuple[str, ...] = ()
     runs = [list(source.runs(event_filter.since_ms, event_filter.until_ms)) for source in sources]
     recorded = [run.recorded for node_runs in runs for run in node_runs]
-    encoded_runs = map_runs_cached("events", encode_run_events, recorded)
+    encode_run = partial(encode_run_events, with_frames=event_filter.with_frames)
+    result_name = "frames" if event_filter.with_frames else "events"
+    encoded_runs = map_runs_cached(result_name, encode_run, recorded)
     with closing(encoded_runs):
         for index, node_runs in enumerate(runs):
             slot, events = -index - 1, list[TimelineEvent]()
@@ -86,12 +90,17 @@ def merged_events(
                 else:
                     events += selected
             nodes[slot] = _merge_duplicates(nodes[slot], events) if slot in nodes else events
-    if names and event_filter.peer not in {"", *names}:
+    require_peer(event_filter, names)
+    for event in merge(nodes):
+        yield event, names
+
+
+def require_peer(event_filter: EventFilter, names: Sequence[str]) -> None:
+    """Raise `UnknownPeerError` if the members are known, and the filter names somebody else."""
+    if names and event_filter.peer and event_filter.peer not in names:
         raise UnknownPeerError(
             f"no player is named {event_filter.peer!r}; the players are {', '.join(names)}"
         )
-    for event in merge(nodes):
-        yield event, names
 
 
 def _merge_duplicates(
@@ -101,21 +110,27 @@ def _merge_duplicates(
 
     A member has two recordings if its data directory was moved or copied.
     """
-    seen = set(events)
+    seen = set(map(_as_it_happened, events))
     return [
         *heapq.merge(
             events,
-            (event for event in other_events if event not in seen),
+            (event for event in other_events if _as_it_happened(event) not in seen),
             key=lambda event: event.ms,
         )
     ]
+
+
+def _as_it_happened(event: TimelineEvent) -> TimelineEvent:
+    """Leave out what the node learned later, which the shorter of two copies may lack."""
+    return replace(event, operations=(), block=0) if event.operations else event
 
 
 def tail_events(
     path: Path, event_filter: EventFilter
 ) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
     """Yield the matching events of the node in a directory, and wait for new ones indefinitely."""
-    builders = defaultdict[Path, TimelineBuilder](TimelineBuilder)
+    new_builder = partial(TimelineBuilder, with_frames=event_filter.with_frames)
+    builders = defaultdict[Path, TimelineBuilder](new_builder)
     for directory, item in tail_replays(path, event_filter.since_ms):
         builder = builders[directory]
         for event in builder.events(item):

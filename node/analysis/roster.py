@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 from typing import Any
 
 from consensus.crypto.signing import key_id, parse_envelope
-from consensus.encoding import Bytes32, DecodeError, Record, Uint, convert_as, decode, decode_as
+from consensus.encoding import Bytes32, DecodeError, Record, Uint, convert_as, decode_as
 from consensus.protocol.effects import Recovered
 from consensus.protocol.validators import quorum
 from node.game.params import decode_params
@@ -128,12 +128,9 @@ class Roster:
             return []
         return [(self._slots.get(envelope.kid, -1), each) for each in _operations(envelope.payload)]
 
-    def submission_text(self, operation: bytes) -> str:
-        """Describe an encoded operation."""
-        try:
-            return self.text_of(_operation(decode(operation)))
-        except DecodeError:
-            return UNKNOWN_OPERATION
+    def slot_of(self, kid: bytes) -> int | None:
+        """Return the slot of the member whose identity key has this id, if it is known."""
+        return self._slots.get(kid)
 
     def text_of(self, operation: AnyOperation | None) -> str:
         """Describe an operation as a verb phrase."""
@@ -147,10 +144,11 @@ def _operations(payload: bytes) -> list[AnyOperation | None]:
         _, values = decode_as(payload, tuple[Uint, list[Any]])
     except DecodeError:
         return []
-    return [*map(_operation, values)]
+    return [*map(to_operation, values)]
 
 
-def _operation(value: object) -> AnyOperation | None:
+def to_operation(value: object) -> AnyOperation | None:
+    """Convert a decoded value to an operation, or to None if this version has no such one."""
     try:
         return convert_as(value, AnyOperation)  # type: ignore[arg-type]  # a union
     except DecodeError:

@@ -160,13 +160,13 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
         """The member slots that the node had, with None for the time before it was admitted."""
         return {each.report.me for run in self._runs for each in run.reports.run_reports}
 
-    def replay(self, until_ms: int = TIME_MS_MAX) -> Iterator[ReplayItem]:
+    def replay(self, until_ms: int = TIME_MS_MAX, *, since_ms: int = 0) -> Iterator[ReplayItem]:
         """Replay the recording up to `until_ms`, and yield each step of the replay.
 
         `until_ms` and each item's `entry.wall_ms` are times on the common timeline of all nodes'
-        recordings.
+        recordings. The runs that end before `since_ms` are skipped.
         """
-        for run in self.runs(0, until_ms):
+        for run in self.runs(since_ms, until_ms):
             items = replay_entries(run.read(until_ms), get_saved=run.recorded.last_reports)
             yield from with_corrected_times(items, [run.clock])
 

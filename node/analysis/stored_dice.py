@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from consensus.beacon.block_items import recompute_seed
 from consensus.encoding import DecodeError
+from node.analysis.facts import Facts, dice_facts
 from node.analysis.sources import Recording
 from node.analysis.timeline import TimelineEvent
 from node.errors import OperatorError
@@ -35,22 +36,23 @@ class StoredDice:
         """Yield the events, with the number and the dice of each roll that the store has."""
         completed = set[int]()  # One roll of the beacon throws the dice of several sessions.
         for event in events:
-            if event.kind != "roll" or event.is_replayed or event.block not in self._texts:
+            if event.kind != "roll" or event.is_replayed or event.block not in self._rolls:
                 yield event
             elif event.block not in completed:
                 completed.add(event.block)
-                yield from (replace(event, text=text) for text in self._texts[event.block])
+                for text, facts in self._rolls[event.block]:
+                    yield replace(event, text=text).with_facts(facts)
 
     @cached_property
-    def _texts(self) -> dict[int, list[str]]:
+    def _rolls(self) -> dict[int, list[tuple[str, Facts]]]:
         """The rolls that each block has settled, by height."""
-        texts = defaultdict[int, list[str]](list)
+        rolls = defaultdict[int, list[tuple[str, Facts]]](list)
         with suppress(OperatorError, DecodeError):
-            for height, number, dice in self._read():
-                texts[height].append(f"{number} is {dice}")
-        return texts
+            for height, text, facts in self._read():
+                rolls[height].append((text, facts))
+        return rolls
 
-    def _read(self) -> Iterator[tuple[int, int, str]]:
+    def _read(self) -> Iterator[tuple[int, str, Facts]]:
         directory = self._source.data_dir
         table = load_table(TableDir(directory).table, needs_rules=False)
         rules = dice_rules(table.descriptor)
@@ -59,4 +61,6 @@ class StoredDice:
         with open_copy(directory) as store:
             for roll in store.rolls():
                 _, dice = derive_roll(rules, recompute_seed(roll.proof), roll.session, roll.number)
-                yield roll.height, roll.number, roll_text(dice, outcome_name(rules, dice))
+                outcome = outcome_name(rules, dice)
+                text = f"{roll.number} is {roll_text(dice, outcome)}"
+                yield roll.height, text, dice_facts(roll.number, dice, outcome)

@@ -1,17 +1,16 @@
 """Turn a replay into timeline events: every message, vote, deadline and decision of a node."""
 
 from bisect import insort
-from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from hashlib import blake2b
 from typing import get_args
 from zlib import compress
 
 import msgspec
-from msgspec.msgpack import encode
+from msgspec.msgpack import decode, encode
 from msgspec.structs import replace
 
-from consensus.crypto.signing import KID_BYTES, SIGNATURE_BYTES, Domain, KeyId, build_envelope
+from consensus.crypto.signing import SIGNATURE_BYTES, Domain, KeyId, build_envelope, key_id
 from consensus.protocol.effects import (
     CertificateLogged,
     Committed,
@@ -23,7 +22,8 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Body, FrameType, VoteKind, frame
 from node.analysis.clocks import RunClock
-from node.analysis.describer import BetOperation, Describer, MessageInfo, short_hash
+from node.analysis.describer import Describer, MessageInfo, roll_summary, short_hash
+from node.analysis.facts import FactFinder, Facts, Operations, block_facts, operations_facts
 from node.analysis.roster import Roster
 from node.analysis.run_cache import RecordedRun
 from node.analysis.sources import (
@@ -36,14 +36,12 @@ from node.analysis.sources import (
     replay_entries,
     with_corrected_times,
 )
-from node.analysis.transcript import BettingClosed, Nullified, SeenBlock, Signed
-from node.game.receipts import describe
+from node.analysis.transcript import BettingClosed, Nullified, SeenBlock, Signed, signed_messages
+from node.game.receipts import BlockResult, describe
 from node.game.registry import valid_rules
 from node.game.rules import GameRules
-from node.proofs.receipt import operation_text
 from node.recording.entries import TIME_MS_MAX, Input, InputKind
 from node.recording.notes import Logged, Note, decode_note, unpack_slots
-from node.recording.playback import submission_of
 from node.recording.ring_buffer import Gap, LayoutGap
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted, SubmissionResult
 from node.replica.membership import offence_text
@@ -58,7 +56,7 @@ EVENT_KINDS = (
     *(number.name.lower() for number in FrameType if number is not FrameType.DRAFT),
     "malformed", "start", "link", "submit", "forward", "entropy", "deadline", "end", "error",
     "final", "roll", "receipt", "fault", "halt", "state-sync", "gap", "divergence", "slow-sync",
-    "view-change", "evidence", "conviction", "bet", "betting-closed", "cut",
+    "view-change", "evidence", "conviction", "bet", "betting-closed", "cut", "payout", "taken-down",
     *(str(note.__struct_config__.tag) for note in get_args(Note)),
 )  # fmt: skip
 """All event kinds: message types, other inputs of a node, and their results."""
@@ -98,17 +96,34 @@ class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True):
     """Length of the message's frame in bytes."""
     is_replayed: bool = True
     """False if the event is from a `Transcript`, which lacks most messages that the node sent."""
+    packed_facts: bytes = b""
+    """The encoded `facts`. Millions of events take far less memory this way."""
+    operations: Operations = ()
+    """The operations that the event submits, gossips or decides."""
+    frame: bytes = b""
+    """The message's frame, if it was asked for and the recording has all of it."""
+
+    @property
+    def facts(self) -> Facts:
+        """The fields that only some kinds of events have, apart from those of `operations`."""
+        return decode(self.packed_facts, type=Facts) if self.packed_facts else {}
+
+    def with_facts(self, facts: Facts) -> TimelineEvent:
+        """Return a copy with other `facts`."""
+        return replace(self, packed_facts=encode(facts) if facts else b"")
 
 
 class TimelineBuilder:
     """Converts the items of a replay to timeline events."""
 
-    def __init__(self) -> None:
+    def __init__(self, *, with_frames: bool = False) -> None:
         self.name = "?"
         """Name of the recording node's player, or "?" until it is known."""
         self.slot: int | None = None
         self.names: tuple[str, ...] = ()
         self._describer = Describer()
+        self._finder = FactFinder()
+        self._with_frames = with_frames
         self._final_body: Body | None = None
         self._recovered_count = 0
         self._convicted: set[int] = set()
@@ -120,6 +135,7 @@ class TimelineBuilder:
         match item:
             case RunStarted(start, playback):
                 self._recovered_count, self._roster = len(start.recovered), None
+                self._finder.start_run()
                 members = playback.replica.final.membership.members if playback else ()
                 self._convicted = {slot for slot, member in enumerate(members) if member.offence}
             case Gap():
@@ -133,12 +149,19 @@ class TimelineBuilder:
                 yield from self._transcribed_events(item)
 
     def _event(
-        self, kind: str, text: str, *, peer: int = -1, view: int = 0, block: int = 0
+        self,
+        kind: str,
+        text: str,
+        *,
+        peer: int = -1,
+        view: int = 0,
+        block: int = 0,
+        operations: Operations = (),
     ) -> TimelineEvent:
         assert kind in EVENT_KINDS, f"{kind} is missing from EVENT_KINDS"
         return TimelineEvent(
             ms=self._ms, node=self.name, kind=kind, text=text, peer=peer, view=view, block=block,
-            is_replayed=self._roster is None,
+            is_replayed=self._roster is None, operations=operations,
         )  # fmt: skip
 
     def _step_events(self, step: Step) -> Iterator[TimelineEvent]:
@@ -149,39 +172,49 @@ class TimelineBuilder:
             self.names, self.slot = tuple(member.nickname for member in members), replica.player
             self.name = "?" if self.slot is None else self.names[self.slot]
         rules = valid_rules(replica.setup.params)
-        yield from self._input_events(
-            entry, lambda data: _submission_text(data, rules, replica.final.membership.names())
-        )
+        self._finder.rules, self._finder.names = rules, self.names
+        self._finder.slot_of = replica.final.membership.slot_of
+        yield from self._input_events(entry)
         view, timers = step.playback.expired
         if timers or entry.kind == InputKind.DEADLINE:
             text = ", ".join(timers) or "no timer had expired"
+            facts: Facts = {"timers": timers}
             if "proposal timeout" in timers:
                 leader = self._describer.validator_name(replica.validators.leader(view))
                 text += f"; the leader is {leader}"
-            yield self._event("deadline", text, view=view)
+                facts["leader"] = leader
+            yield self._event("deadline", text, view=view).with_facts(facts)
         if entry.error and entry.kind != InputKind.END:
             yield self._event("error", entry.error)
+        signatures = {signed.signature for signed in signed_messages(entry)}
         for effect in step.effects:
+            if isinstance(effect, Send) and _is_new_action(effect.frame, signatures):
+                self._finder.signed(effect.frame[1:], knows_refusals=True)
             yield from self._effect_events(effect, replica, rules)
 
-    def _input_events(
-        self, entry: Input, describe_submission: Callable[[bytes], str]
-    ) -> Iterator[TimelineEvent]:
+    def _input_events(self, entry: Input) -> Iterator[TimelineEvent]:
         """Yield the events of an input itself, which need no replay."""
         match InputKind(entry.kind):
             case InputKind.RECEIVE:
                 for peer, data in entry.arguments:
                     yield self._message_event("<", peer, data)
             case InputKind.SUBMIT:
-                for _, operation in entry.arguments:
-                    yield self._event("submit", describe_submission(operation))
+                for ticket, operation in entry.arguments:
+                    facts = self._finder.submitted(ticket, operation, self.name)
+                    yield self._event("submit", facts.text, operations=(facts,))
+            case InputKind.FORWARD:
+                for _, action in entry.arguments:
+                    operations = self._finder.operations(action)
+                    yield self._event("forward", _text_of(operations), operations=operations)
             case InputKind.PEER_UP | InputKind.PEER_DOWN as change:
                 is_up = change is InputKind.PEER_UP
                 yield self._event("link", "up" if is_up else "down", peer=entry.arguments[0][0])
             case InputKind.END:
                 yield self._event("end", entry.error or "stopped")
             case InputKind.SLOW_SYNC:
-                yield self._event("slow-sync", f"the disk took {entry.arguments[0][0]:,} ms")
+                ms = entry.arguments[0][0]
+                event = self._event("slow-sync", f"the disk took {ms:,} ms")
+                yield event.with_facts({"duration_ms": ms})
             case InputKind.NOTE:
                 yield self._note_event(decode_note(entry.arguments[0][1]))
             case InputKind.DEADLINE:
@@ -198,15 +231,17 @@ class TimelineBuilder:
         if len(roster.names) >= len(self.names):
             self.names, self.slot = roster.names, roster.me
             self.name = "?" if self.slot is None else name_at(self.names, self.slot)
-        yield from self._input_events(entry, roster.submission_text)
+        self._finder.rules, self._finder.names = roster.rules, self.names
+        self._finder.slot_of = roster.slot_of
+        yield from self._input_events(entry)
         if entry.error and entry.kind != InputKind.END:
             yield self._event("error", entry.error)
         for finding in item.findings:
             match finding:
                 case Signed() if finding.domain in _BROADCAST_DOMAINS:
-                    yield self._signed_event(finding)
+                    yield self._signed_event(finding, key_id(item.transcript.start.keys[0]))
                 case SeenBlock():
-                    yield from self._block_events(finding, roster)
+                    yield from self._block_events(finding)
                 case BettingClosed(block):
                     yield self._event("betting-closed", "", block=block.height)
                 case Nullified(epoch, view):
@@ -214,32 +249,59 @@ class TimelineBuilder:
                 case _:
                     pass
 
-    def _signed_event(self, signed: Signed) -> TimelineEvent:
-        envelope = build_envelope(KeyId(bytes(KID_BYTES)), signed.payload, signed.signature)
+    def _signed_event(self, signed: Signed, identity_kid: KeyId) -> TimelineEvent:
+        """Return the event for a message of which the recording has only the signed part."""
+        envelope = build_envelope(identity_kid, signed.payload, signed.signature)
+        if signed.domain == Domain.ACTION:
+            self._finder.signed(envelope, knows_refusals=False)
         event = self._message_event(">", -1, frame(FrameType(signed.domain), envelope))
+        if signed.domain != Domain.ACTION:  # It has another key's id, which is unknown.
+            event = replace(event, frame=b"")
         if block := signed.proposed:
             self._describer.heights[block.hash] = block.height
-            return replace(event, kind="proposal", text=short_hash(block.hash), block=block.height)
+            event = replace(event, kind="proposal", text=short_hash(block.hash), block=block.height)
+            return event.with_facts(block_facts(block.hash, None))
         return event
 
-    def _block_events(self, block: SeenBlock, roster: Roster) -> Iterator[TimelineEvent]:
+    def _block_events(self, block: SeenBlock) -> Iterator[TimelineEvent]:
         contents = "proposed by this node"
         if block.body is not None:
             contents = f"with {plural(len(block.body.actions), 'action')}"
         text = f"{short_hash(block.hash)} {contents}"
-        yield self._event("final", text, view=block.view, block=block.height)
-        bets = defaultdict[int, list[str]](list)
-        for action in block.body.actions if block.body else ():
-            for player, operation in roster.operations(action):
-                if isinstance(operation, BetOperation):
-                    bets[player].append(roster.text_of(operation))
-        for player, texts in bets.items():
-            yield self._event("bet", "; ".join(texts), peer=player, block=block.height)
+        final = self._event("final", text, view=block.view, block=block.height)
+        yield final.with_facts(block_facts(block.hash, block.body))
+        if block.body is not None:
+            yield from self._bet_events(
+                block.height, self._finder.finalized(block.height, block.body)
+            )
         for _ in block.rolls:
             yield self._event("roll", UNKNOWN_DICE, block=block.height)
 
+    def _bet_events(
+        self, height: int, by_player: Mapping[int, Operations]
+    ) -> Iterator[TimelineEvent]:
+        for player, operations in by_player.items():
+            text = "; ".join(operation.result_text for operation in operations)
+            yield self._event("bet", text, peer=player, block=height, operations=operations)
+
+    def _play_events(self, result: BlockResult, rules: GameRules) -> Iterator[TimelineEvent]:
+        """Yield the bets, the end of betting and the rolls of the block that has become final."""
+        assert self._final_body is not None, "BlockExecuted follows Committed"
+        height = result.height
+        receipts = (receipt for _, _, receipts in result.actions for receipt in receipts)
+        yield from self._bet_events(
+            height, self._finder.finalized(height, self._final_body, receipts)
+        )
+        for session in result.closed:
+            closed = self._event("betting-closed", f"in session {session}", block=height)
+            yield closed.with_facts({"session": session})
+        for roll in result.rolls:
+            text = roll_summary(roll, rules, dict(enumerate(self.names)))
+            yield self._event("roll", text, block=height).with_facts(self._finder.roll(roll))
+
     def _view_change(self, epoch: int, view: int) -> TimelineEvent:
-        return self._event("view-change", f"view {view} of epoch {epoch} was nullified", view=view)
+        event = self._event("view-change", f"view {view} of epoch {epoch} was nullified", view=view)
+        return event.with_facts({"epoch": epoch})
 
     def _note_event(self, note: Note | None) -> TimelineEvent:
         if note is None:
@@ -249,11 +311,12 @@ class TimelineBuilder:
         fields = msgspec.structs.asdict(note)
         peer, slots = fields.pop("peer", -1), unpack_slots(fields.pop("slots", b""))
         words = [f"{name}={value}" for name, value in fields.items()]
-        words.append(some_names([name_at(self.names, slot) for slot in slots]))
+        if players := [name_at(self.names, slot) for slot in slots]:
+            words.append(some_names(players))
+            fields["players"] = players
         kind = str(note.__struct_config__.tag)
-        return self._event(
-            kind, " ".join(words).strip(), peer=slots[0] if len(slots) == 1 else peer
-        )
+        event = self._event(kind, " ".join(words), peer=slots[0] if len(slots) == 1 else peer)
+        return event.with_facts(fields)
 
     def _log_event(self, note: Logged) -> TimelineEvent:
         """Return the event for a quoted log line, dated when the node logged it.
@@ -265,22 +328,24 @@ class TimelineBuilder:
             text += f" ({note.count:,} times in {format_duration(note.span_ms)})"
         if (early_ms := self._start_ms - ms) >= 1_000:
             text += f" (logged {format_duration(early_ms)} earlier)"
-        return replace(self._event("log", text), ms=max(ms, self._start_ms))
+        event = replace(self._event("log", text), ms=max(ms, self._start_ms))
+        return event.with_facts({"level": note.level, "count": note.count})
 
     def _message_event(self, direction: str, peer: int, data: bytes) -> TimelineEvent:
         info, number = self._describer.message(data), int.from_bytes(data[:1])
+        facts, operations = self._finder.message(data)
         if self._roster and info.kind == "malformed":  # It may be intact in another layout.
             kind = _FRAME_KINDS.get(number, info.kind).replace("draft", "proposal")
             info = MessageInfo(kind, "a message that this version cannot read", 0, 0)
         elif self._roster and number == FrameType.ACTION:
-            operations = self._roster.operations(data[1:])
-            info = info._replace(text=", ".join(self._roster.text_of(op) for _, op in operations))
+            info = info._replace(text=_text_of(operations))
         identity = data[-SIGNATURE_BYTES:] if number in _SIGNED_FRAMES else data
         return TimelineEvent(
             ms=self._ms, node=self.name, kind=info.kind, direction=direction, peer=peer,
             view=info.view, block=info.block, text=info.text,
             frame_hash=blake2b(identity, digest_size=FRAME_HASH_BYTES).digest(), size=len(data),
-            is_replayed=self._roster is None,
+            is_replayed=self._roster is None, packed_facts=encode(facts) if facts else b"",
+            operations=operations, frame=data if self._with_frames else b"",
         )  # fmt: skip
 
     def _effect_events(
@@ -292,11 +357,10 @@ class TimelineBuilder:
             case Committed(height, block_digest, header, body):
                 self._final_body = body
                 text = f"{short_hash(block_digest)} with {plural(len(body.actions), 'action')}"
-                yield self._event("final", text, view=header.view, block=height)
-            case BlockExecuted(height, result):
-                assert self._final_body is not None, "BlockExecuted follows Committed"
-                for kind, player, text in self._describer.play(self._final_body, result):
-                    yield self._event(kind, text, peer=player, block=height)
+                final = self._event("final", text, view=header.view, block=height)
+                yield final.with_facts(block_facts(block_digest, body))
+            case BlockExecuted(_, result):
+                yield from self._play_events(result, rules)
                 for slot, member in enumerate(replica.final.membership.members):
                     if member.offence and slot not in self._convicted:
                         self._convicted.add(slot)
@@ -309,8 +373,9 @@ class TimelineBuilder:
                         yield self._event(
                             "evidence", "proof of an offence stored", peer=record.slot
                         )
-            case SubmissionResult(_, height, receipt):
-                yield self._event("receipt", describe(receipt, rules), block=height)
+            case SubmissionResult(ticket, height, receipt):
+                text, operations = describe(receipt, rules), self._finder.answered(ticket, receipt)
+                yield self._event("receipt", text, block=height, operations=operations)
             case PeerFault(peer, fault):
                 yield self._event("fault", fault, peer=peer)
             case Halt(reason):
@@ -321,8 +386,18 @@ class TimelineBuilder:
                 pass  # Other effects follow from the messages already shown.
 
 
-def _submission_text(operation: bytes, rules: GameRules, names: Mapping[int, str]) -> str:
-    return operation_text(submission_of(0, operation).operation, rules, names)
+def _is_new_action(data: bytes, new_signatures: set[bytes]) -> bool:
+    return data[0] == FrameType.ACTION and data[-SIGNATURE_BYTES:] in new_signatures
+
+
+def _text_of(operations: Operations) -> str:
+    return ", ".join(operation.text for operation in operations)
+
+
+def _with_final_block(event: TimelineEvent) -> TimelineEvent:
+    """Give an event the block in which its operations later became final, if that is one block."""
+    blocks = {operation.block for operation in event.operations}
+    return replace(event, block=blocks.pop()) if len(blocks) == 1 and not event.block else event
 
 
 class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
@@ -334,6 +409,9 @@ class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
     kinds: tuple[str, ...] = ()
     blocks: tuple[int, int] | None = None
     views: tuple[int, int] | None = None
+    where: Callable[[TimelineEvent], bool] | None = None
+    with_frames: bool = False
+    """Whether the selected messages need their frames."""
 
     def matches(self, event: TimelineEvent, names: Sequence[str]) -> bool:
         """Return True if the event passes the filter; `names` are the members' names by slot."""
@@ -343,6 +421,7 @@ class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
             and (not self.kinds or event.kind in self.kinds)
             and (self.blocks is None or self.blocks[0] <= event.block <= self.blocks[1])
             and (self.views is None or self.views[0] <= event.view <= self.views[1])
+            and (self.where is None or self.where(event))
         )
 
 
@@ -363,9 +442,9 @@ class RunEvents(msgspec.Struct, frozen=True):
         return (event for event in corrected if event_filter.matches(event, self.names))
 
 
-def encode_run_events(run: RecordedRun) -> bytes:
+def encode_run_events(run: RecordedRun, *, with_frames: bool = False) -> bytes:
     """Replay a run and return its `RunEvents`, encoded and compressed."""
-    builder = TimelineBuilder()
+    builder = TimelineBuilder(with_frames=with_frames)
     events: list[TimelineEvent] = []
     gaps = []
     for item in with_corrected_times(replay_entries(run.read(), get_saved=run.last_reports)):
@@ -376,6 +455,7 @@ def encode_run_events(run: RecordedRun) -> bytes:
                 insort(events, event, key=lambda event: event.ms)
             elif not isinstance(item, ReplayGap | LayoutGap):
                 events.append(event)
+    events = [_with_final_block(event) if event.operations else event for event in events]
     return compress(encode(RunEvents(builder.slot, builder.names, events, gaps)), level=1)
 
 
@@ -383,7 +463,8 @@ def format_event(event: TimelineEvent, names: Sequence[str]) -> str:
     """Format an event as one line of `bitcraps log show`."""
     peer_name = name_at(names, event.peer) if event.peer >= 0 else "all" if event.direction else ""
     width = max(max_width(names), len("all"))
-    text = event.text.replace("\n", " ")  # A forged text must not look like another event.
+    text = event.text + _operations_label(event)
+    text = text.replace("\n", " ")  # A forged text must not look like another event.
     position = " ".join(
         [f"view {event.view}"] * bool(event.view) + [f"block {event.block}"] * bool(event.block)
     )
@@ -392,6 +473,15 @@ def format_event(event: TimelineEvent, names: Sequence[str]) -> str:
         f"{event.direction or ' '} {pad(peer_name, width)} "
         f"{event.kind:12} {position:18} {text}"
     ).rstrip()
+
+
+def _operations_label(event: TimelineEvent) -> str:
+    """Return the author, the number and the bet ids of an event's action, in brackets."""
+    facts = operations_facts(event.operations)
+    parts = [f"{facts['author']} #{facts['seq']}"] if {"author", "seq"} <= facts.keys() else []
+    if ids := facts.get("bet_ids"):
+        parts.append(f"id {', '.join(ids)}")
+    return f"  [{', '.join(parts)}]" if parts else ""
 
 
 def event_to_dict(event: TimelineEvent, names: Sequence[str]) -> dict[str, object]:
@@ -405,4 +495,7 @@ def event_to_dict(event: TimelineEvent, names: Sequence[str]) -> dict[str, objec
         "view": event.view,
         "block": event.block,
         "text": event.text,
+        **({"size": event.size} if event.direction else {}),
+        **event.facts,
+        **operations_facts(event.operations),
     }

@@ -15,8 +15,10 @@ import click
 import msgspec
 
 from consensus.encoding import DecodeError
+from node.analysis.bet_steps import bet_events
 from node.analysis.bet_timeline import explain_bet
 from node.analysis.bundle import memory_allowance, write_bundle
+from node.analysis.diagnostic_notation import diagnostic_lines
 from node.analysis.divergence import compare
 from node.analysis.html_report import render_report
 from node.analysis.incidents import Kind
@@ -35,7 +37,13 @@ from node.analysis.sources import (
 )
 from node.analysis.summary import NothingRecordedError, gap_line, summarize_session, summary_to_dict
 from node.analysis.tables import RecordedTable, group_by_table
-from node.analysis.timeline import EVENT_KINDS, EventFilter, event_to_dict, format_event
+from node.analysis.timeline import (
+    EVENT_KINDS,
+    EventFilter,
+    TimelineEvent,
+    event_to_dict,
+    format_event,
+)
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.options import data_option
 from node.cli.progress import showing_activity
@@ -300,6 +308,11 @@ def summary(selection: _Selection, *, replay: bool, as_json: bool) -> int:
     "--view", "views", type=_to_range, metavar="N[..M]",
     help="Show only events for view N, or for views N to M.",
 )  # fmt: skip
+@click.option(
+    "--bet", type=to_bet_id, metavar="ID",
+    help="Show each step of this bet at each node. `prove --list` shows the ids.",
+)  # fmt: skip
+@click.option("--decode", is_flag=True, help="Also print each message in CBOR diagnostic notation.")
 @click.option("--follow", is_flag=True, help="Keep printing new events until Ctrl-C.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per event.")
 def show(
@@ -309,6 +322,8 @@ def show(
     kinds: tuple[str, ...],
     blocks: tuple[int, int] | None,
     views: tuple[int, int] | None,
+    bet: BetId | None,
+    decode: bool,
     follow: bool,
     as_json: bool,
 ) -> int:
@@ -316,24 +331,47 @@ def show(
 
     The events of several nodes are merged in causal order: a message is sent before it is received.
     """
+    if bet and follow:
+        raise click.UsageError("--bet cannot be combined with --follow")
     followed, period = _followed(selection) if follow else (None, selection.period)
     since_ms, until_ms = period
     is_empty, gaps = True, list[str]()
     event_filter = EventFilter(
-        since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, blocks=blocks, views=views
-    )
-    if followed is None:
+        since_ms=since_ms, until_ms=until_ms, peer=peer, kinds=kinds, blocks=blocks, views=views,
+        with_frames=decode,
+    )  # fmt: skip
+    if bet:  # It may be from an earlier play session at its table.
+        event_filter = msgspec.structs.replace(
+            event_filter, since_ms=since_ms if selection.since else 0
+        )
+        events = bet_events(_table_of_bet(selection).sources, bet, event_filter, gaps.append)
+    elif followed is None:
         events = events_of_tables(selection.tables, event_filter, gaps.append)
     else:
         events = tail_events(followed, event_filter)
     for event, names in events:
-        _print_sanitized(
-            json.dumps(event_to_dict(event, names)) if as_json else format_event(event, names)
-        )
+        _print_sanitized(_event_text(event, names, as_json=as_json))
         is_empty = False
     if is_empty:
         click.echo(f"no {'readable' if gaps else 'recorded'} events match", err=True)
     return _report_gaps(gaps)
+
+
+def _event_text(event: TimelineEvent, names: Sequence[str], *, as_json: bool) -> str:
+    decoded = diagnostic_lines(event.frame) if event.frame else []
+    if as_json:
+        fields = {"decoded": "\n".join(decoded)} if decoded else {}
+        return json.dumps(event_to_dict(event, names) | fields)
+    return "\n    ".join([format_event(event, names), *decoded])
+
+
+def _table_of_bet(selection: _Selection) -> RecordedTable:
+    """Return the last selected table, and name the others. Each table has its own bet ids."""
+    *earlier, table = selection.require_tables()
+    if earlier:
+        ids = ", ".join(each.short_id for each in earlier)
+        click.echo(f"at table {table.short_id}; --table selects an earlier one: {ids}", err=True)
+    return table
 
 
 def _followed(selection: _Selection) -> tuple[Path, Period]:
@@ -396,10 +434,7 @@ def explain(selection: _Selection, bet: BetId) -> int:
 
     `prove --list` shows the HEIGHT.INDEX of each bet.
     """
-    *earlier, table = selection.require_tables()
-    if earlier:
-        ids = ", ".join(each.short_id for each in earlier)
-        click.echo(f"at table {table.short_id}; --table selects an earlier one: {ids}", err=True)
+    table = _table_of_bet(selection)
     with showing_activity(READING):
         lines, gaps = explain_bet(table.sources, bet)
     _print_sanitized("\n".join(lines))
@@ -455,7 +490,7 @@ def bundle(selection: _Selection, file: Path, *, names: bool) -> None:
 def export(selection: _Selection, file: Path) -> int:
     """Export a trace for the Perfetto viewer.
 
-    Blocks are shown as bars, and messages as arrows.
+    Blocks are shown as bars, and actions and consensus messages as arrows.
     """
     since_ms, until_ms = selection.period
     event_filter = EventFilter(since_ms=since_ms, until_ms=until_ms)

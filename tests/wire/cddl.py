@@ -11,14 +11,15 @@ UNBOUNDED_ITEMS = 1 << 32
 
 
 @cache
-def _rules() -> dict[str, zcbor.DataTranslator]:
+def schema_rules() -> dict[str, zcbor.DataTranslator]:
+    """Return the rules of the schema by name."""
     return dict(zcbor.DataTranslator.from_cddl(CDDL, UNBOUNDED_ITEMS).my_types)
 
 
 def matches_rule(rule: str, data: bytes) -> bool:
     """Return True if `data` is valid for the schema's rule of this name."""
     try:
-        _rules()[rule].validate_str(data)
+        schema_rules()[rule].validate_str(data)
     except zcbor.CddlValidationError:
         return False
     return True

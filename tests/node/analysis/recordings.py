@@ -4,15 +4,20 @@ import json
 import re
 import shutil
 import zipfile
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
+from msgspec.msgpack import encode
+from msgspec.structs import replace
 
 from netsim.runner.record import record_table
 from netsim.runner.simulate import simulate
 from netsim.scenario.parse import parse_scenario
+from node.analysis.run_cache import runs_of
 from node.cli.main import run_command
-from node.recording.ring_buffer import RING_DIR, ring_files
+from node.recording.entries import RUN_REPORT, Entry, RunStart
+from node.recording.ring_buffer import RING_DIR, build_ring_files, ring_files
 
 HEALTHY_SCENARIO = (
     'name = "calm"\nduration = "9s"\n[nodes]\ncount = 4\n[workload]\nthink = "300ms"\n'
@@ -58,6 +63,31 @@ def copy_with_flipped_bit(node: Path, destination: Path, fraction: float) -> Pat
     data[int(len(data) * fraction)] ^= 1
     path.write_bytes(data)
     return destination
+
+
+def rewrite(
+    source: Path, target: Path, change: Callable[[Entry], object], *, has_reports: bool = True
+) -> Path:
+    """Write each recording below `source` to the same place below `target`, with other entries."""
+    for ring in [*source.rglob(RING_DIR)]:
+        segments = [
+            segment.content()
+            if segment.kind == RUN_REPORT
+            else encode([change(entry) for entry in segment.read()])
+            for run in runs_of(ring_files(ring))
+            for segment in run.segments
+            if has_reports or segment.kind != RUN_REPORT
+        ]
+        (copy := target / ring.relative_to(source)).mkdir(parents=True, exist_ok=True)
+        for path in ring_files(copy):
+            path.unlink()
+        for name, content in build_ring_files(segments):
+            (copy / name).write_bytes(content)
+    return target
+
+
+def unrestorable(entry: Entry) -> Entry:
+    return replace(entry, version="9.9", signing_floor=()) if isinstance(entry, RunStart) else entry
 
 
 def content_of(bundle: Path) -> bytes:

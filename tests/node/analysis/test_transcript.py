@@ -10,45 +10,18 @@ from msgspec import to_builtins
 from msgspec.msgpack import encode
 from msgspec.structs import replace
 
-from node.analysis.run_cache import runs_of
-from node.recording.entries import RUN_REPORT, Entry, Input, RunStart
+from node.recording.entries import Entry, Input, RunStart
 from node.recording.notes import decode_note
-from node.recording.ring_buffer import RING_DIR, build_ring_files, ring_files
 from tests.frozen import unpack
-from tests.node.analysis.recordings import LogCommand, record_full_nodes
+from tests.node.analysis.recordings import LogCommand, record_full_nodes, rewrite, unrestorable
 
 pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 
 CANNOT_REPLAY = "this version cannot replay a recording of BitCraps 9.9"
 
 
-def rewrite(
-    source: Path, target: Path, change: Callable[[Entry], object], *, has_reports: bool = True
-) -> Path:
-    """Write each recording below `source` to the same place below `target`, with other entries."""
-    for ring in [*source.rglob(RING_DIR)]:
-        segments = [
-            segment.content()
-            if segment.kind == RUN_REPORT
-            else encode([change(entry) for entry in segment.read()])
-            for run in runs_of(ring_files(ring))
-            for segment in run.segments
-            if has_reports or segment.kind != RUN_REPORT
-        ]
-        (copy := target / ring.relative_to(source)).mkdir(parents=True, exist_ok=True)
-        for path in ring_files(copy):
-            path.unlink()
-        for name, content in build_ring_files(segments):
-            (copy / name).write_bytes(content)
-    return target
-
-
 def other_release(entry: Entry) -> Entry:
     return replace(entry, version="9.9") if isinstance(entry, RunStart) else entry
-
-
-def unrestorable(entry: Entry) -> Entry:
-    return replace(entry, version="9.9", signing_floor=()) if isinstance(entry, RunStart) else entry
 
 
 def diverging(entry: Entry) -> Entry:
