@@ -6,12 +6,19 @@ provides the rest:
 - Links that authenticate the sender. They may lose, repeat and reorder frames.
 - A way for each action to reach the validators, and a check that its author was allowed to send it.
 - A clock, whose readings it passes in as `Now`.
-- A journal that stores the records of each `Persist` effect. After a restart, pass them to
-  `Recovered.of`. A validator that restarts without them can contradict its own votes.
+- A journal that stores the records of each `Persist` effect, which `encode_records` turns into one
+  entry. After a restart, pass the `decode_records` of all entries to `Recovered.of`, and its result
+  to the coordinator as `recovered`. A validator that restarts without them can contradict its own
+  votes.
+
+A node that was away fetches the blocks that it has missed from its peers. They keep all blocks in
+memory for that, unless you give them `load_block`. If no peer has a block, the node reports
+`FetchStalled`.
 
 Some names serve only as types. `Digest`, `BlockHash` and `PublicKey` are `bytes` of length 32, and
 `ValidatorIndex` is an `int`. `Effect` and `LogRecord` are the unions of all effects and all journal
-records. A coordinator returns only `Persist`, `Send`, `Committed`, `PeerFault` and `Halt`.
+records. A coordinator returns only `Persist`, `Send`, `Committed`, `PeerFault`, `FetchStalled` and
+`Halt`.
 """
 
 from consensus.crypto.signing import PublicKey, Signer, SigningKey, is_acceptable_key, verify
@@ -20,6 +27,7 @@ from consensus.protocol.effects import (
     BlockLogged,
     Committed,
     Effect,
+    FetchStalled,
     FinalLogged,
     Halt,
     LogRecord,
@@ -29,9 +37,11 @@ from consensus.protocol.effects import (
     Recovered,
     Send,
 )
+from consensus.protocol.journal import decode_records, encode_records
 from consensus.protocol.messages import (
     ACTION_BYTES_MAX,
     BODY_BYTES_MAX,
+    BlockFlag,
     BlockHash,
     Body,
     Header,
@@ -40,11 +50,13 @@ from consensus.protocol.messages import (
 from consensus.protocol.validators import ValidatorIndex, Validators
 from consensus.simplex.chain import Application, BuiltBlock, Tip, genesis
 from consensus.simplex.coordinator import ConsensusCoordinator
+from consensus.simplex.progress import ConsensusProgress, ViewProgress
 
 __all__ = [
-    "ACTION_BYTES_MAX", "BODY_BYTES_MAX", "Application", "BlockHash", "BlockLogged", "Body",
-    "BuiltBlock", "Committed", "ConsensusCoordinator", "DecodeError", "Digest", "Effect",
-    "FinalLogged", "Halt", "Header", "LogRecord", "Now", "PeerFault", "Persist", "PublicKey",
-    "Recovered", "Send", "Signer", "SigningKey", "Tip", "ValidatorIndex", "Validators", "decode_as",
-    "digest", "encode", "genesis", "is_acceptable_key", "parse_frame", "verify",
+    "ACTION_BYTES_MAX", "BODY_BYTES_MAX", "Application", "BlockFlag", "BlockHash", "BlockLogged",
+    "Body", "BuiltBlock", "Committed", "ConsensusCoordinator", "ConsensusProgress", "DecodeError",
+    "Digest", "Effect", "FetchStalled", "FinalLogged", "Halt", "Header", "LogRecord", "Now",
+    "PeerFault", "Persist", "PublicKey", "Recovered", "Send", "Signer", "SigningKey", "Tip",
+    "ValidatorIndex", "Validators", "ViewProgress", "decode_as", "decode_records", "digest",
+    "encode", "encode_records", "genesis", "is_acceptable_key", "parse_frame", "verify",
 ]  # fmt: skip

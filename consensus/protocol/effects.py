@@ -310,6 +310,22 @@ class Halt(msgspec.Struct, frozen=True, gc=False):
     reason: str
 
 
+class FetchStalled(msgspec.Struct, frozen=True, gc=False):
+    """Effect: report that this node is behind, and that no peer sends the blocks after `height`.
+
+    The peers are unreachable, or they no longer have those blocks. The node keeps asking, and
+    repeats this effect for as long as that fails. Tell the operator.
+    """
+
+    height: int
+
+
 Effect: TypeAlias = (
-    Persist | Send[ValidatorIndex] | RequestEntropy | PeerFault[ValidatorIndex] | Committed | Halt
+    Persist
+    | Send[ValidatorIndex]
+    | RequestEntropy
+    | PeerFault[ValidatorIndex]
+    | Committed
+    | FetchStalled
+    | Halt
 )

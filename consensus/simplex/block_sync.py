@@ -39,6 +39,9 @@ FETCH_TIMEOUT_DELTAS = 4
 """Time that a peer has to respond to a block request, in multiples of the delay estimate Δ̂."""
 TIMEOUT_DOUBLINGS_MAX = 6
 """The request timeout doubles after each consecutive timeout, at most this many times."""
+STALLED_TIMEOUTS_MIN = 8
+"""A fetch is stalled after this many timeouts in a row, or after one for each peer if that is more.
+"""
 REQUESTS_PER_TURN_MAX = 32
 """Maximum number of consecutive block requests to one peer, after which the next peer is asked. A
 peer that answers each request just before the timeout thus delays only its own share of a long
@@ -207,6 +210,7 @@ class Fetcher:
         self.deadline_ms: int | None = None
         # two conflicting chains are final, so more than f validators are Byzantine
         self.conflict = False
+        self.has_stalled = False  # the coordinator resets this when it reports the stall
 
     def set_target(
         self, target: BlockHash | None, *, final: bool, leader: ValidatorIndex, start_ms: int = 0
@@ -262,6 +266,8 @@ class Fetcher:
             self._ask(self._peers.next_ahead(self._peer, self._chain.final.view))
         elif has_timed_out or self._turn_requests >= REQUESTS_PER_TURN_MAX:
             self._timeouts += has_timed_out
+            if has_timed_out and self._timeouts % max(STALLED_TIMEOUTS_MIN, len(self._peers)) == 0:
+                self.has_stalled = True
             self._ask(self._peers.after(self._peer))
         self._turn_requests += 1
         request = self._fetch.next_request()

@@ -19,6 +19,7 @@ from consensus.protocol.effects import (
     CertificateLogged,
     Committed,
     Effect,
+    FetchStalled,
     FinalLogged,
     Halt,
     LogRecord,
@@ -53,6 +54,7 @@ from consensus.protocol.messages import (
 from consensus.protocol.timing import backed_off, earliest
 from consensus.protocol.validators import ValidatorIndex, Validators
 from consensus.simplex.backoff import ViewBackoff, pause_ms
+from consensus.simplex.block_archive import BlockArchive
 from consensus.simplex.chain import Application, Block, BuiltBlock, Chain, LoadBlock, Tip, genesis
 from consensus.simplex.dissemination import RETRY_DELTAS, Dissemination
 from consensus.simplex.double_sign_guard import NO_SIGNING_FLOOR, DoubleSignGuard, SigningFloor
@@ -108,7 +110,7 @@ class ConsensusCoordinator:
         app: Application,
         base: Tip | None = None,
         recovered: Recovered = NOTHING_RECOVERED,
-        load_block: LoadBlock = lambda _hash: None,
+        load_block: LoadBlock | None = None,
         peer_count: int = 0,
         signing_floor: SigningFloor = NO_SIGNING_FLOOR,
     ) -> None:
@@ -128,7 +130,8 @@ class ConsensusCoordinator:
             recovered: The journal contents.
             load_block: Given a block's hash, returns the `header` and `body` of its `BlockLogged`
                 and the `certificate` of its `FinalLogged` (or b""), or None if it is not stored.
-                Without it, a peer can fetch only the blocks that are still in memory.
+                A peer that was away needs every block that it has missed. So by default, the
+                coordinator keeps the blocks of `recovered` and all later ones in memory.
             peer_count: The number of validators and followers, including this node.
             signing_floor: How far this node may have signed votes that the journal lacks
                 (PROTOCOL 9.2).
@@ -145,6 +148,10 @@ class ConsensusCoordinator:
         )
         self._app = app
         self._vote_verifier = VoteVerifier(validators, chain_id, epoch, verify)
+        self._archive: BlockArchive | None = None
+        if load_block is None:
+            self._archive = BlockArchive(recovered)
+            load_block = self._archive.load
         self._chain = Chain(app, base or genesis(chain_id), load_block)
         self._views = Views(self._vote_verifier, me, self._chain.final)
         self._dissemination = Dissemination(
@@ -282,6 +289,9 @@ class ConsensusCoordinator:
                     missing, unsettled = self._missing, self._unsettled
                     active = self._timers_start_ms is not None
                     dissemination.send_due(now, active=active, missing=missing, unsettled=unsettled)
+                    if dissemination.fetcher.has_stalled:
+                        dissemination.fetcher.has_stalled = False
+                        self._effects.append(FetchStalled(self.final.height))
                 self.deadline_ms = self._next_deadline()
         if views.faults:
             self._report_faults()
@@ -1028,4 +1038,6 @@ class ConsensusCoordinator:
         ]
         self._certificates = []
         records, self._records = self._records, []
+        if self._archive is not None:
+            self._archive.add(records)
         return Persist((*certificates, *records))

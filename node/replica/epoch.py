@@ -16,6 +16,7 @@ from consensus.light_client import FinalHeader
 from consensus.protocol.effects import (
     NOTHING_RECOVERED,
     Effect,
+    FetchStalled,
     Now,
     PeerFault,
     Persist,
@@ -341,7 +342,8 @@ class Epoch:
             effects.insert(0, Persist(self.evidence.pop_records()))
         effects += self._queued_effects
         self._queued_effects = []
-        return [*map(self._with_peer_slot, effects)]
+        # A node has its own diagnosis of a stall, and downloads the state if blocks are gone.
+        return [self._with_peer_slot(each) for each in effects if type(each) is not FetchStalled]
 
     def _with_peer_slot(self, effect: Effect) -> ReplicaEffect:
         """Translate the per-epoch peer index in an effect to a member slot."""

@@ -11,8 +11,6 @@ from errno import ENOSPC
 from pathlib import Path
 from typing import override
 
-from msgspec import Raw, msgpack
-
 from consensus.encoding import decode_as
 from consensus.protocol.effects import (
     ActionLogged,
@@ -23,6 +21,7 @@ from consensus.protocol.effects import (
     RollLogged,
     VoteLogged,
 )
+from consensus.protocol.journal import decode_records, encode_records
 from consensus.protocol.messages import Body
 from node.errors import OperatorError
 from node.storage.files import LOCK_FILE, is_locked, require_regular
@@ -30,22 +29,14 @@ from node.storage.store import STORE_FILE, VIEWS_KEPT, NodeStore, Store
 from node.storage.wal import WAL_FILE, WriteAheadLog, has_wal, read_entries
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark, newest_vote
 
-_WAL_RECORD_TYPES: tuple[type[LogRecord], ...] = (
-    VoteLogged,
-    BlockLogged,
-    CertificateLogged,
-    FinalLogged,
-    ActionLogged,
-    RollLogged,
+_WAL_TYPE_SET = frozenset(
+    {VoteLogged, BlockLogged, CertificateLogged, FinalLogged, ActionLogged, RollLogged}
 )
 """The record types that go through the write-ahead log.
 
-A type's index in this tuple is its type code on disk. An ordinary block needs no other types. Other
-records are rare, large or secret, and are written directly to the store.
+An ordinary block needs no other types. Other records are rare, large or secret, and are written
+directly to the store.
 """
-_TYPE_CODES = {kind: code for code, kind in enumerate(_WAL_RECORD_TYPES)}
-_WAL_TYPE_SET = frozenset(_WAL_RECORD_TYPES)
-_ENTRY_DECODER = msgpack.Decoder(list[tuple[int, Raw]])
 RECENT_VOTES_KEPT = 1_024
 """Minimum number of this node's recent votes that each new vote is checked against for conflicts.
 It exceeds the number of views in which a node can vote at one time.
@@ -78,7 +69,7 @@ class NodeJournal(NodeStore):
             self._unapplied = [
                 record
                 for entry in read_entries(data_dir, self._manifest.position)
-                for record in _decode_entry(entry)
+                for record in decode_records(entry)
             ]
             self.checkpoint()
             self._watermark = watermark
@@ -115,7 +106,7 @@ class NodeJournal(NodeStore):
 
     def _append_to_wal(self, records: Sequence[LogRecord]) -> bool:
         """Append the records to the log as one entry. Return False if the log is full."""
-        entry = msgpack.encode([(_TYPE_CODES[type(record)], record) for record in records])
+        entry = encode_records(records)
         try:
             if not self._wal.append(self._manifest.position, entry):
                 return False
@@ -194,13 +185,6 @@ def _last_final_seq(records: Sequence[LogRecord]) -> int:
             if included:
                 return max(seqs[envelope] for envelope in included)
     return 0
-
-
-def _decode_entry(entry: bytes) -> list[LogRecord]:
-    return [
-        msgpack.decode(record, type=_WAL_RECORD_TYPES[code])
-        for code, record in _ENTRY_DECODER.decode(entry)
-    ]
 
 
 RECOVERY_FILES = (

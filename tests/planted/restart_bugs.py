@@ -68,10 +68,10 @@ def _commits_not_synced(patcher: Patcher) -> None:
 @bug("logged-votes-skipped", rule="durable", scenario="nodes", seeds=10)
 def _logged_votes_skipped(patcher: Patcher) -> None:
     """Recovery skips the votes in the write-ahead log."""
-    decode = journal._decode_entry
+    decode = journal.decode_records
     patcher.patch(
         journal,
-        "_decode_entry",
+        "decode_records",
         lambda entry: [each for each in decode(entry) if not isinstance(each, VoteLogged)],
     )
 

@@ -133,6 +133,7 @@ class CoordinatorHarness(ValidatorKeys):
             app=self.app,
             base=base,
             recovered=Recovered.of(self.disk if records is None else records),
+            load_block=lambda _hash: None,  # The tests see only what the chain itself holds.
         )
         self.coordinator.start(self.now)
         self.startup_request_ms = self.now.wall_ms
