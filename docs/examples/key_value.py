@@ -1,7 +1,8 @@
 """Replicate a dictionary on four nodes, with the package `consensus` alone.
 
-The network loses one frame in ten, and one node dies halfway. The other three still end with the
-same dictionary. `consensus` performs no I/O, so this program simulates the network and the clock.
+The network loses one frame in ten. One node crashes and misses 300 blocks. Then all four restart
+with their journals, and end with the same dictionary. `consensus` performs no I/O, so this program
+simulates the network, the clock and the disks.
 
 Run it as `python key_value.py`.
 """
@@ -20,16 +21,18 @@ from consensus import (
     DecodeError,
     Digest,
     Header,
-    LogRecord,
     Now,
     Persist,
+    Recovered,
     Send,
     SigningKey,
     ValidatorIndex,
     Validators,
     decode_as,
+    decode_records,
     digest,
     encode,
+    encode_records,
     genesis,
     parse_frame,
     verify,
@@ -38,11 +41,11 @@ from consensus import (
 CHAIN_ID = digest("chain", b"key-value example")
 NODES = 4
 LOSS = 0.1
-WRITES = 30
+WRITES_BEFORE, WRITES_MISSED, WRITES_AFTER = 15, 300, 15
 WRITES_PER_BLOCK_MAX = 8
 """Keeps a block far below `consensus.BODY_BYTES_MAX`."""
 TICK_MS = 20
-TIME_LIMIT_MS = 120_000
+WRITE_TIME_LIMIT_MS = 120_000
 
 
 # The state machine.
@@ -170,10 +173,14 @@ class Network:
 class Node:
     """Connects one store and its coordinator to the network and to a journal."""
 
-    def __init__(self, key: SigningKey, validators: Validators, network: Network) -> None:
+    def __init__(
+        self, key: SigningKey, validators: Validators, network: Network, journal: list[bytes]
+    ) -> None:
+        """Create a node. The coordinator executes the journal's final blocks on the empty store."""
         self.index = ValidatorIndex(validators.keys.index(key.public_key))
         self.store = Store()
-        self.journal: list[LogRecord] = []
+        self.journal = journal
+        records = [record for entry in journal for record in decode_records(entry)]
         self.coordinator = ConsensusCoordinator(
             chain_id=CHAIN_ID,
             epoch=0,
@@ -182,6 +189,7 @@ class Node:
             signer=key,
             verify=verify,
             app=self.store,
+            recovered=Recovered.of(records),
         )
         self._network = network
 
@@ -201,13 +209,14 @@ class Node:
         for effect in self.coordinator.advance(now):
             match effect:
                 case Persist(records):
-                    self.journal += records  # A real node syncs them to its disk here.
+                    self.journal.append(encode_records(records))  # A real node syncs it to disk.
                 case Send(to, frame):
                     self._network.send(self.index, to, frame)
                 case Committed():
                     pass  # The block is final and stored. A real node answers the client here.
                 case _:
-                    print(f"Node {self.index} reports {effect}")  # `PeerFault` or `Halt`
+                    # `PeerFault`, `FetchStalled` or `Halt`
+                    print(f"Node {self.index} reports {effect}")
 
 
 def clock(ms: int) -> Now:
@@ -215,33 +224,65 @@ def clock(ms: int) -> Now:
     return Now(mono_ms=ms, wall_ms=1_800_000_000_000 + ms)
 
 
-def replicate(rng: random.Random) -> list[Node]:
-    """Send all writes, and return the surviving nodes once each of them has finalized them."""
-    # A real node makes its key from `secrets.token_bytes(32)`, and shares only the public key.
-    keys = [SigningKey(rng.randbytes(32)) for _ in range(NODES)]
-    validators = Validators(tuple(sorted(key.public_key for key in keys)), leader_seed=CHAIN_ID)
-    network = Network(rng)
-    nodes = [Node(key, validators, network) for key in keys]
-    for node in nodes:
-        node.coordinator.start(clock(0))
+class Cluster:
+    """The nodes that are running, their client, and the journals that outlast a crash."""
 
-    # The client sends one write every 100 ms, to every node.
-    schedule = {100 * number: Write(number, "abc"[number % 3], number) for number in range(WRITES)}
-    death_ms = max(schedule) // 2
-    for ms in range(0, TIME_LIMIT_MS, TICK_MS):
-        if ms >= death_ms and len(nodes) == NODES:
-            dead = nodes.pop()
-            print(f"Node {dead.index} dies after {dead.store.final.writes} writes.")
-        for node in nodes:
-            if ms in schedule:
-                node.store.pending.append(schedule[ms])
-            node.step(clock(ms))
-        if all(node.store.final.writes == WRITES for node in nodes):
-            print(f"The network lost {network.lost} frames.")
-            return nodes
-    raise TimeoutError(f"the writes were not final after {TIME_LIMIT_MS} ms")
+    def __init__(self, rng: random.Random) -> None:
+        # A real node makes its key from `secrets.token_bytes(32)`, and shares only the public key.
+        keys = [SigningKey(rng.randbytes(32)) for _ in range(NODES)]
+        self._keys = sorted(keys, key=lambda key: key.public_key)
+        self._validators = Validators(tuple(key.public_key for key in self._keys), CHAIN_ID)
+        self.network = Network(rng)
+        self.journals: list[list[bytes]] = [[] for _ in range(NODES)]
+        self.nodes: dict[int, Node] = {}
+        self._ms = self._writes = 0
+
+    def start(self, index: int) -> Node:
+        """Start or restart a node. Only its key and its journal are left from an earlier run."""
+        self.network.receive(index)  # The frames that arrived meanwhile are lost.
+        node = Node(self._keys[index], self._validators, self.network, self.journals[index])
+        node.coordinator.start(clock(self._ms))
+        self.nodes[index] = node
+        return node
+
+    def write(self, count: int) -> None:
+        """Send writes to every running node. Each is final at all of them before the next."""
+        for number in range(self._writes, self._writes + count):
+            for node in self.nodes.values():
+                node.store.pending.append(Write(number, "abc"[number % 3], number))
+            self._writes += 1
+            self.settle()
+
+    def settle(self) -> None:
+        """Run until every running node has finalized every write."""
+        deadline_ms = self._ms + WRITE_TIME_LIMIT_MS
+        while any(node.store.final.writes < self._writes for node in self.nodes.values()):
+            self._ms += TICK_MS
+            if self._ms > deadline_ms:
+                raise TimeoutError(f"a write was not final after {WRITE_TIME_LIMIT_MS} ms")
+            for node in self.nodes.values():
+                node.step(clock(self._ms))
+
+
+def replicate(rng: random.Random) -> list[Node]:
+    """Send all writes, with a crash and a restart among them, and return the nodes."""
+    cluster = Cluster(rng)
+    for index in range(NODES):
+        cluster.start(index)
+    cluster.write(WRITES_BEFORE)
+
+    crashed = cluster.nodes.pop(NODES - 1)
+    print(f"Node {crashed.index} crashes after {crashed.store.final.writes} writes.")
+    cluster.write(WRITES_MISSED)
+
+    for index in range(NODES):
+        print(f"Node {index} restarts with {cluster.start(index).store.final.writes} writes.")
+    cluster.settle()
+    cluster.write(WRITES_AFTER)
+    print(f"The network lost {cluster.network.lost} frames.")
+    return list(cluster.nodes.values())
 
 
 if __name__ == "__main__":
-    for survivor in replicate(random.Random(1)):
-        print(f"Node {survivor.index} has {survivor.store.final.values}")
+    for each in replicate(random.Random(1)):
+        print(f"Node {each.index} has {each.store.final.values}")

@@ -4,59 +4,71 @@ import random
 import re
 import runpy
 import sys
+from functools import partial
 from pathlib import Path
 
 import pytest
 
-from consensus import (
-    Body,
-    ConsensusCoordinator,
-    Header,
-    Recovered,
-    SigningKey,
-    Validators,
-    encode,
-    genesis,
-    verify,
-)
+from consensus import Body, Header, encode, genesis
+from consensus.simplex.chain import FINAL_BLOCKS_MAX
 from docs.examples import key_value
-from docs.examples.key_value import CHAIN_ID, Network, Node, Store, Write, clock
+from docs.examples.key_value import CHAIN_ID, NODES, Cluster, Store, Write
 
-VALUES = {"a": 27, "b": 28, "c": 29}
-"""The last of the 30 writes to each key."""
+VALUES = {"a": 327, "b": 328, "c": 329}
+"""The last of the 330 writes to each key."""
 
 
-def test_program_prints_a_death_lost_frames_and_three_equal_dictionaries(
+def test_program_prints_a_crash_four_restarts_and_four_equal_dictionaries(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
     runpy.run_path(key_value.__file__, run_name="__main__")
-    death, loss, *results = capsys.readouterr().out.splitlines()
-    assert re.fullmatch(r"Node \d dies after [12]?\d writes\.", death)
-    assert re.fullmatch(r"The network lost [1-9]\d* frames\.", loss)
-    assert [line.partition(" has ")[2] for line in results] == [str(VALUES)] * 3
+    text = capsys.readouterr().out
+    assert text.startswith("Node 3 crashes after 15 writes.")
+    assert re.findall(r"restarts with (\d+) writes", text) == ["315", "315", "315", "15"]
+    assert re.search(r"The network lost [1-9]\d* frames", text)
+    assert re.findall(r" has (.*)", text) == [str(VALUES)] * NODES
 
 
-def test_survivors_agree_whichever_frames_are_lost(
+def test_nodes_agree_whichever_frames_are_lost(
     seed: int, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    survivors = key_value.replicate(random.Random(seed))
-    assert [node.store.final.values for node in survivors] == [VALUES] * 3
+    nodes = key_value.replicate(random.Random(seed))
+    assert [node.store.final.values for node in nodes] == [VALUES] * NODES
     assert "reports" not in capsys.readouterr().out
 
 
-def test_journal_restores_the_dictionary_after_a_restart() -> None:
-    key = SigningKey(bytes(32))
-    validators = Validators((key.public_key,), CHAIN_ID)
-    node = Node(key, validators, Network(random.Random(0)))
-    node.coordinator.start(clock(0))
-    node.store.pending.append(Write(0, "a", 7))
-    node.step(clock(0))
-    restored = Store()
-    ConsensusCoordinator(
-        chain_id=CHAIN_ID, epoch=0, validators=validators, me=node.index, signer=key,
-        verify=verify, app=restored, recovered=Recovered.of(node.journal),
-    )  # fmt: skip
-    assert restored.final.values == {"a": 7}
+def cluster_with_an_absent_node(seed: int, missed: int) -> Cluster:
+    cluster = Cluster(random.Random(seed))
+    for index in range(NODES):
+        cluster.start(index)
+    cluster.write(3)
+    del cluster.nodes[0]
+    cluster.write(missed)
+    return cluster
+
+
+def test_node_catches_up_from_peers_that_ran_for_longer_than_their_cache_holds(seed: int) -> None:
+    cluster = cluster_with_an_absent_node(seed, FINAL_BLOCKS_MAX + 10)
+    node = cluster.start(0)
+    cluster.settle()
+    assert node.store.final.values == cluster.nodes[1].store.final.values
+
+
+def test_node_reports_that_no_peer_has_the_blocks_and_catches_up_once_one_has(
+    seed: int, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    with monkeypatch.context() as patch:
+        forgetful = partial(key_value.ConsensusCoordinator, load_block=lambda _hash: None)
+        patch.setattr(key_value, "ConsensusCoordinator", forgetful)
+        cluster = cluster_with_an_absent_node(seed, FINAL_BLOCKS_MAX + 10)
+    node = cluster.start(0)
+    with pytest.raises(TimeoutError):
+        cluster.settle()
+    report = f"Node 0 reports FetchStalled(height={node.store.final.height})"
+    assert set(capsys.readouterr().out.splitlines()) == {report}
+    cluster.start(1)
+    cluster.settle()
+    assert node.store.final.values == cluster.nodes[1].store.final.values
 
 
 @pytest.mark.parametrize(
