@@ -131,14 +131,16 @@ def _with_lost_time(table: Table, incidents: Sequence[Incident]) -> Iterator[Inc
     Lost time is time that a node spent waiting for a block. If incidents that involve the node
     itself explain a wait, the wait is charged only to those. Otherwise it is charged in full to
     every incident that could have caused it, so the `lost_ms` of overlapping incidents must not be
-    added up.
+    added up. A mild incident is not charged with a wait that the others explain.
     """
     lost_ms: Counter[Incident] = Counter()
     for slot, waits in _waits(table):
         own = [incident for incident in incidents if slot in incident.affected]
         node_lost_ms: Counter[Incident] = Counter()
         for wait in waits:
-            for incident in own if account_for(own, wait) else _suspects(table, wait, incidents):
+            suspects = own if account_for(own, wait) else _suspects(table, wait, incidents)
+            serious = [incident for incident in suspects if not incident.is_mild]
+            for incident in serious if account_for(serious, wait) else suspects:
                 during_ms = overlap_ms(wait, [(incident.start_ms, incident.end_ms or TIME_MS_MAX)])
                 node_lost_ms[incident] += min(during_ms, incident.wait_ms_max)
         lost_ms |= node_lost_ms

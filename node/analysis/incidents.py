@@ -16,7 +16,7 @@ from node.analysis.periods import Period
 from node.analysis.traffic import Traffic
 from node.recording.entries import TIME_MS_MAX
 from node.recording.notes import Logged
-from node.recording.run_summary import NodeReport
+from node.recording.run_summary import SLOW_ROUND_MS, NodeReport
 from node.texts import join_names
 from node.views.wording import name_at
 
@@ -69,6 +69,7 @@ class Incident(msgspec.Struct, frozen=True):
         lost_ms: The most time that one validator lost to the fault, in waits for a block, or
             that one phone was away.
         is_possible: True if the evidence fits another cause as well as `kind`. `text` names it.
+        is_mild: True for a slow disk whose usual write is too short to make a block overdue.
     """
 
     kind: Kind
@@ -82,11 +83,17 @@ class Incident(msgspec.Struct, frozen=True):
     wait_ms_max: int = TIME_MS_MAX
     lost_ms: int = 0
     is_possible: bool = False
+    is_mild: bool = False
 
     @property
     def label(self) -> str:
         """The kind, with a question mark if it is only one of the possible causes."""
         return self.kind + "?" * self.is_possible
+
+    @property
+    def is_harmless(self) -> bool:
+        """True for a mild fault that cost less time than a player would notice."""
+        return self.is_mild and self.lost_ms < SLOW_ROUND_MS
 
     @property
     def is_of_phones(self) -> bool:

@@ -19,6 +19,7 @@ from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.periods import Period, group_overlapping, overlap_ms, split_where
 from node.analysis.traffic import Traffic
 from node.recording.entries import TIME_MS_MAX
+from node.recording.run_summary import SLOW_ROUND_MS
 from node.time_format import format_duration
 
 EPISODE_GAP_MS = 30_000
@@ -121,6 +122,7 @@ def _slow_disk(table: Table, slot: int, writes: Sequence[Period]) -> Incident:
     return Incident(
         Kind.SLOW_DISK, (slot,), writes[0][0], writes[-1][1], text,
         wait_ms_max=DELAYS_PER_WAIT * max(durations), is_possible=True,
+        is_mild=DELAYS_PER_WAIT * median_low(durations) < SLOW_ROUND_MS,
     )  # fmt: skip
 
 

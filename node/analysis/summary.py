@@ -11,6 +11,7 @@ from node.analysis.incidents import Incident, Kind, Table
 from node.analysis.node_faults import has_outlived_recording, stop_signal
 from node.analysis.own_warnings import Quote, find_quotes
 from node.analysis.phones import phone_notes
+from node.analysis.player_waits import wait_notes
 from node.analysis.run_summaries import node_reports, slow_validators
 from node.analysis.slow_nodes import SKIPPED_PROPOSALS_MIN, skipped_proposals
 from node.analysis.sources import Recording
@@ -316,7 +317,8 @@ def summarize(
     table = Table(reports, live, traffic or {}, other_traffic)
     quotes, unquoted = find_quotes(table)
     stalls = find_stalls(table)
-    incidents = find_incidents(table, stalls)
+    found = find_incidents(table, stalls)
+    incidents = [incident for incident in found if not incident.is_harmless]
     return RecordingSummary(
         header=_header_lines(table),
         table=table,
@@ -324,7 +326,13 @@ def summarize(
         unquoted=unquoted,
         incidents=tuple(incidents),
         stalls=_clear_explained_reasons(table, stalls, incidents),
-        notes=(*_slow_notes(table, incidents), *_fault_notes(table), *phone_notes(table)),
+        notes=(
+            *wait_notes(table),
+            *_slow_notes(table, found),
+            *_harmless_notes(table, found),
+            *_fault_notes(table),
+            *phone_notes(table),
+        ),
         gaps=tuple(gap_line(gap) for report in reports for gap in report.gaps),
         has_problems=_has_problems(table, stalls, incidents),
     )
@@ -423,6 +431,14 @@ def _slow_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
                 f"slow      {table.name(slot)}'s node took {format_duration(median_ms)} to "
                 f"respond, in {blocks} blocks; its recording may show why"
             )
+
+
+def _harmless_notes(table: Table, incidents: Sequence[Incident]) -> Iterator[str]:
+    if slots := sorted({slot for each in incidents if each.is_harmless for slot in each.nodes}):
+        yield (
+            f"slow      some disk writes of {table.join(slots)} were slow, but hardly delayed "
+            "play; `log show --kind slow-sync` lists them"
+        )
 
 
 def _fault_notes(table: Table) -> Iterator[str]:

@@ -28,6 +28,7 @@ from consensus.protocol.validators import ValidatorIndex
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN, ClockLog, ClockPeriod, OffsetMs
 from node.recording.entries import InputKind, WallMs, is_late_note
 from node.recording.notes import Suspended, decode_note
+from node.recording.player_waits import PlayerWait, WaitObserver
 from node.replica.effects import BlockExecuted, ReplicaEffect, StateSyncCompleted
 from node.replica.names import validate_name
 from node.replica.replica import Replica
@@ -179,6 +180,8 @@ class NodeReport(msgspec.Struct, array_like=True):
     """Descriptions of the parts of the recording that could not be read or replayed."""
     leaders: dict[int, tuple[int, ...]] = {}
     """For each epoch, the slots of the leaders of views 0, 1 and so on. The order then repeats."""
+    waits: list[PlayerWait] = []
+    """The longest periods in which a roll waited for a player."""
 
     def __post_init__(self) -> None:
         """Convert the decoded counts."""
@@ -204,6 +207,7 @@ class NodeReport(msgspec.Struct, array_like=True):
             self.stalls[-1].until_ms = until_ms
         self.freezes += later.freezes
         self.stalls += later.stalls
+        self.waits += later.waits
         self.clock_jumps += later.clock_jumps
         self.clock_leads += later.clock_leads
         self.rolls += later.rolls
@@ -248,6 +252,7 @@ def is_valid_report(report: NodeReport) -> bool:
         *report.validators, *report.slow_rounds_by_slot,
         *report.late_ms, *(slot for slot, _ in report.faults),
         *(slot for order in report.leaders.values() for slot in order),
+        *(wait.slot for wait in report.waits),
     }  # fmt: skip
     return all(validate_name("nickname", name) is None for name in report.names) and all(
         0 <= slot < len(report.names) for slot in slots
@@ -269,6 +274,7 @@ class RunObserver:
         self.next_sample_ms = _NEVER_MS
         """Monotonic time from which the caller should call `sample_stall` before an input."""
         self._replica = replica
+        self._waits = WaitObserver(self.report.waits)
         self._clock = ClockLog()
         self._same_process = same_process
         self._linked: set[int] = set()
@@ -292,7 +298,7 @@ class RunObserver:
     def reset(self) -> None:
         """Discard the current report and start a new one, possibly in the middle of a run."""
         self.report, self._first = NodeReport(), None
-        self._stall = None
+        self._stall, self._waits = None, WaitObserver(self.report.waits)
 
     def sample_stall(self, now_ms: int) -> None:
         """Record why the table is making no progress. Call this at or after `next_sample_ms`."""
@@ -346,11 +352,14 @@ class RunObserver:
             self._on_link_change(kind, arguments)
         elif kind == _NOTE and isinstance(note := decode_note(arguments[0][1]), Suspended):
             self._is_suspended = note.is_suspended
+            self._waits = WaitObserver(self.report.waits)  # A suspended node sees no moves.
         if kind == _END or error:
             self.report.runs[-1].end = self.report.runs[-1].end or error or STOPPED
         for effect in effects:
             if type(effect) in _OBSERVED_EFFECTS:
                 self._on_effect(effect, mono_ms, wall_ms)
+        if not self._is_suspended:
+            self._waits.observe(self._replica.final, wall_ms)
         if self._lacks_quorum or self._replica.coordinator.is_active or self._replica.final.closed:
             if self.waiting_since_ms is None:
                 self.waiting_since_ms, self.next_sample_ms = mono_ms, mono_ms + STALL_MS

@@ -280,10 +280,25 @@ def test_mildly_slow_disks_do_not_hide_a_partition(session: Session, closed: Per
     session.partition([DAN], fault)
     session.stall([DAN], fault)
     session.closed = closed
-    first, *disks = session.summary().incidents
+    (first,) = session.summary().incidents
     assert (first.kind, first.nodes) == (Kind.PARTITION, (DAN,))
     assert first.lost_ms == fault[1] - fault[0] - 1_000
-    assert [(each.kind, each.lost_ms <= 500) for each in disks] == [(Kind.SLOW_DISK, True)] * 4
+
+
+def test_slow_writes_that_delay_nothing_are_a_note_and_no_problem(session: Session) -> None:
+    session.slow_disks(EVERYONE, 100)
+    summary = session.summary()
+    assert not summary.incidents
+    assert not summary.has_problems
+    (note,) = summary.notes
+    assert "disk writes of anna, ben, carla and dan were slow" in note
+
+
+def test_mildly_slow_disk_is_an_incident_if_blocks_were_overdue(session: Session) -> None:
+    session.slow_disks([DAN], 180)
+    for start_ms in range(20_000, 40_000, 4_000):
+        session.stall([DAN], (start_ms, start_ms + 1_500))
+    assert session.causes() == [(Kind.SLOW_DISK, (DAN,))]
 
 
 def test_very_slow_disk_accounts_for_the_silence_of_its_node(session: Session) -> None:
@@ -305,7 +320,7 @@ def test_much_slower_writes_are_an_incident_of_their_own(session: Session) -> No
     mild = [write for write in session.writes[DAN] if not 19_000 < write[0] < 30_000]
     session.writes[DAN] = sorted(mild + [(ms, ms + 900) for ms in range(20_000, 30_000, 1_000)])
     periods = [(each.start_ms, each.wait_ms_max) for each in session.summary().incidents]
-    assert periods == [(START_MS, 400), (20_000, 4_500)]
+    assert periods == [(20_000, 4_500)]
 
 
 def test_pause_during_a_write_is_not_hidden_by_a_mildly_slow_disk(session: Session) -> None:
@@ -313,7 +328,7 @@ def test_pause_during_a_write_is_not_hidden_by_a_mildly_slow_disk(session: Sessi
     mild = [write for write in session.writes[DAN] if not 20_000 < write[0] < FAULT_END_MS]
     session.writes[DAN] = sorted([*mild, FAULT])
     session.silence(DAN)
-    assert session.causes() == [(Kind.SLOW_DISK, (DAN,)), (Kind.PAUSE, (DAN,))]
+    assert session.causes() == [(Kind.PAUSE, (DAN,))]
     assert "its disk may have hung instead" in session.summary().text
 
 

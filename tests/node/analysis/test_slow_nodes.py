@@ -221,7 +221,7 @@ def test_mildly_slow_disks_do_not_hide_that_all_packets_to_a_node_were_dropped(
     first, *others = json.loads(log("--json", tmp_path)[1])["incidents"]
     assert (first["kind"], first["slots"]) == ("one-way-loss", [3])
     assert 18_000 < first["lost"] < 25_000
-    assert [(each["kind"], each["lost"] < 3_000) for each in others] == [("slow-disk", True)] * 4
+    assert not others
 
 
 @pytest.mark.parametrize(
