@@ -23,6 +23,8 @@ async def main(invite: str) -> None:
                         print(f"  {payout.player}: {payout.chips:+} on {payout.bet}", flush=True)
                 case EventsDropped():
                     print("Some events were missed.", flush=True)
+                case _:
+                    pass
     print("The game is over.")
 
 

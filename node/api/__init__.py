@@ -5,8 +5,8 @@ duration of a block, and yields a `Player` for each node. These rules apply to a
 
 - The node stops when the block ends. Its player keeps their seats and their vote, unless they have
   called `Player.leave`.
-- A node plays one game. It never agrees to Play again or to Continue, so the other players must
-  start their next table without it.
+- A node agrees to Play again or to Continue only through `Player.play_on`, or if it was started
+  with `plays_on`. Otherwise the other players must start their next table without it.
 - An exception in the block passes through unchanged, and not inside an exception group.
 - If the node fails, for example because its disk is full, the block is cancelled. The `async with`
   statement then raises the reason, which is an `OperatorError` unless the node has a bug.
@@ -22,12 +22,24 @@ Your handlers get its lines at the levels that you have set. A process that you 
 neither the node's lock nor its port, and cannot use the node. All errors support `pickle`.
 """
 
-from node.api.events import BetPlaced, DiceRolled, Payout, TableEvent
+from node.api.events import (
+    BetPlaced,
+    BetTakenDown,
+    DiceRolled,
+    Event,
+    EventsDropped,
+    GameEnded,
+    Payout,
+    PlayerJoined,
+    PlayerLeft,
+    PlayerRemoved,
+    PlayerSat,
+    TableEvent,
+)
 from node.api.player import Player
 from node.api.session import RefusedError, Session
 from node.api.tables import host_table, join_table, local_table
 from node.errors import ErrorCode, NoTableError, OperatorError
-from node.runtime.events import EventsDropped
 from node.runtime.statistics import RuntimeStatistics
 from node.texts import Text
 from node.views.lobby import AddressView, JoinRequestView, PhoneStart
@@ -47,8 +59,10 @@ from node.views.unapproved import UnapprovedComputer
 
 __all__ = [  # noqa: RUF022  (the reference has this order)
     "host_table", "join_table", "local_table", "Player", "Session",
-    "BetPlaced", "DiceRolled", "Payout", "EventsDropped", "RuntimeStatistics", "TableView",
-    "RefusedError", "NoTableError", "OperatorError", "ErrorCode", "TableEvent",
+    "TableEvent", "Event", "BetPlaced", "BetTakenDown", "DiceRolled", "Payout", "PlayerJoined",
+    "PlayerSat", "PlayerLeft", "PlayerRemoved", "GameEnded", "EventsDropped",
+    "RuntimeStatistics", "TableView",
+    "RefusedError", "NoTableError", "OperatorError", "ErrorCode",
     "PlayerView", "BetView", "SessionView", "RollView", "PayoutView", "TopWin", "MatchView",
     "MotionView", "JoinRequestView", "UnapprovedComputer", "NextGameView", "OfferView",
     "PhoneStart", "AddressView", "Text",

@@ -1,32 +1,61 @@
-"""The events that `Player.events` yields, and how they follow from the runtime's events."""
+"""The events that `Player.events` yields."""
 
-from collections import deque
-from collections.abc import AsyncIterator, Iterator
-from typing import TypeAlias, override
+from typing import TypeAlias
 
 import msgspec
 
-from node.api.watcher import TableWatcher
-from node.game.operations import bets_of
-from node.game.receipts import RollResult
-from node.game.registry import outcome_name
-from node.game.rules import BetKey
-from node.lifecycle.open_table import OpenTable
-from node.replica.mempool import operations_in
-from node.runtime.events import ActionsExecuted, EventsDropped, StateSynced, Subscription
-from node.views.table import roll_view
+
+class Event(msgspec.Struct, frozen=True, kw_only=True):
+    """What all events have.
+
+    Attributes:
+        game: The id of the game, which is that of its first table.
+        table: The id of the table, as in `TableView.chain`. Continue moves a game to a new table.
+        block: The block's height. Heights go on after Continue, and start again in a new game.
+        time_ms: The block's time, in milliseconds since the Unix epoch.
+        cursor: Pass this text to `Player.events` to get the events that follow this one.
+    """
+
+    game: str
+    table: str
+    block: int
+    time_ms: int
+    cursor: str
 
 
-class BetPlaced(msgspec.Struct, frozen=True, kw_only=True):
+class BetPlaced(Event, frozen=True, kw_only=True):
     """Event: the table has accepted a bet, or more chips for an existing bet.
 
     Attributes:
+        id: The id that `Session.bet` returns, and that `bitcraps prove` and `bitcraps log` take.
+            If one call places several bets, their ids end with a further `.0`, `.1` and so on.
         session: The session's number.
         player: The player's nickname.
         bet: The bet's name, such as `pass` or `place 6`.
         chips: The chips that were added to the bet.
     """
 
+    id: str
+    session: int
+    player: str
+    bet: str
+    chips: int
+
+
+class BetTakenDown(Event, frozen=True, kw_only=True):
+    """Event: a bet or a part of it has returned to the stack without a roll.
+
+    That also happens to the odds of a bet that is taken down, and when a player leaves a seat.
+
+    Attributes:
+        id: As in `Payout`.
+        session: The session's number.
+        player: The player's nickname.
+        bet: The bet's name.
+        chips: The chips that were taken off the bet.
+    """
+
+    id: str
     session: int
     player: str
     bet: str
@@ -41,14 +70,17 @@ class Payout(msgspec.Struct, frozen=True, kw_only=True):
         bet: The bet's name.
         chips: The profit, or the loss as a negative number. It is 0 if the bet was returned, or
             has moved as a come bet does.
+        id: What `Session.bet` returned for the bet's first chips. It is "" if an earlier roll has
+            moved or paid the bet, because the table then forgets its origin.
     """
 
     player: str
     bet: str
     chips: int
+    id: str = ""
 
 
-class DiceRolled(msgspec.Struct, frozen=True, kw_only=True):
+class DiceRolled(Event, frozen=True, kw_only=True):
     """Event: a roll is settled, and the stacks include its payouts.
 
     Attributes:
@@ -66,59 +98,91 @@ class DiceRolled(msgspec.Struct, frozen=True, kw_only=True):
     outcome: str = ""
 
 
-TableEvent: TypeAlias = BetPlaced | DiceRolled | EventsDropped
+class PlayerJoined(Event, frozen=True, kw_only=True):
+    """Event: the running table has admitted a computer or a phone. Its founders have no such event.
+
+    Attributes:
+        player: The player's nickname.
+    """
+
+    player: str
 
 
-def dice_rolled(table: OpenTable, roll: RollResult) -> DiceRolled:
-    """Return the event for a settled roll."""
-    payouts = tuple(
-        Payout(player=_nickname(table, paid.player), bet=paid.name, chips=paid.chips)
-        for paid in roll_view(roll, table.rules).payouts
-    )
-    return DiceRolled(
-        session=roll.session,
-        number=roll.number,
-        dice=roll.dice,
-        payouts=payouts,
-        outcome=outcome_name(table.rules, roll.dice),
-    )
+class PlayerSat(Event, frozen=True, kw_only=True):
+    """Event: a player has taken a seat.
+
+    Attributes:
+        session: The session's number.
+        player: The player's nickname.
+    """
+
+    session: int
+    player: str
 
 
-def _bets_placed(table: OpenTable, block: ActionsExecuted) -> Iterator[BetPlaced]:
-    for (slot, _, receipts), envelope in zip(block.result.actions, block.envelopes, strict=True):
-        for operation, receipt in zip(operations_in(envelope), receipts, strict=True):
-            for bet in () if receipt.code else bets_of(operation):
-                player = _nickname(table, slot)
-                name = table.rules.bet_name(BetKey(bet.kind, bet.number))
-                yield BetPlaced(session=bet.session, player=player, bet=name, chips=bet.amount)
+class PlayerLeft(Event, frozen=True, kw_only=True):
+    """Event: a player has given up a seat, or has lost it through absence or removal.
+
+    Bets that cannot be taken down stay up, and are paid as usual.
+
+    Attributes:
+        session: The session's number.
+        player: The player's nickname.
+    """
+
+    session: int
+    player: str
 
 
-def _nickname(table: OpenTable, slot: int) -> str:
-    return table.runtime.replica.final.membership.members[slot].nickname
+class PlayerRemoved(Event, frozen=True, kw_only=True):
+    """Event: a player is no longer a member of the table, such as after a vote to remove them.
+
+    Attributes:
+        player: The player's nickname.
+    """
+
+    player: str
 
 
-class EventStream(AsyncIterator[TableEvent]):
-    """Iterates over a subscription to `ActionsExecuted` and `StateSynced`, until the game ends."""
+class GameEnded(Event, frozen=True, kw_only=True):
+    """Event: the game is over. Its result is complete, even if events were dropped.
 
-    def __init__(self, watcher: TableWatcher, table: OpenTable, blocks: Subscription) -> None:
-        self._watcher, self._table, self._blocks = watcher, table, blocks
-        self._queued = deque[TableEvent]()
+    A game that its players abandon for a new one has no such event.
 
-    @override
-    async def __anext__(self) -> TableEvent:
-        watcher, blocks = self._watcher, self._blocks
-        while True:
-            await watcher.wait(lambda: self._queued or blocks.has_events or watcher.is_game_over)
-            if self._queued:
-                return self._queued.popleft()
-            if not blocks.has_events:
-                raise StopAsyncIteration
-            match await blocks.receive():
-                case ActionsExecuted(result=result) as block:  # Its rolls come before its actions.
-                    self._queued.extend(dice_rolled(self._table, roll) for roll in result.rolls)
-                    self._queued.extend(_bets_placed(self._table, block))
-                case EventsDropped() as dropped:
-                    return dropped
-                case event:
-                    assert isinstance(event, StateSynced), "the subscription has no other type"
-                    return EventsDropped(0)
+    Attributes:
+        results: The chips that each player has won, or lost if negative, by nickname and from the
+            first place down. Bets that were still up count at their cash value.
+        winners: The players in first place. It is empty if fewer than two have bet, or if a match
+            has ended early.
+    """
+
+    results: dict[str, int]
+    winners: tuple[str, ...]
+
+
+class EventsDropped(Event, frozen=True):
+    """Event: the node lacks some blocks, so events may be missing here.
+
+    It also reports that the game was continued from an earlier block, so that the latest events no
+    longer count. In both cases, correct your totals with `Player.view` or with `GameEnded`.
+
+    `block` is the first block that is concerned, and `time_ms` is 0.
+
+    Attributes:
+        count: The number of missing blocks, or 0 if that is unknown.
+    """
+
+    count: int
+
+
+TableEvent: TypeAlias = (
+    BetPlaced
+    | BetTakenDown
+    | DiceRolled
+    | PlayerJoined
+    | PlayerSat
+    | PlayerLeft
+    | PlayerRemoved
+    | GameEnded
+    | EventsDropped
+)

@@ -3,7 +3,9 @@
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager
 
-from node.api.events import EventStream, TableEvent
+from node.api.event_stream import EventStream
+from node.api.events import TableEvent
+from node.api.next_table import play_on, strangers
 from node.api.session import RefusedError, Session, require_accepted
 from node.api.watcher import TableWatcher
 from node.control.control import Control
@@ -13,7 +15,7 @@ from node.game.params import SESSIONS_MAX
 from node.game.receipts import ReceiptCode
 from node.game.registry import game_named
 from node.lifecycle.open_table import OpenTable
-from node.runtime.events import ActionsExecuted, StateSynced
+from node.runtime.events import GroupChanged
 from node.runtime.reporting import collect_statistics
 from node.runtime.statistics import RuntimeStatistics
 from node.texts import Text
@@ -54,9 +56,9 @@ class Player:
     async def _take_seat(self, table: OpenTable, session: int) -> bool:
         """Ask for a seat. Return False, after a new block, if another task's was not final yet."""
         height = table.runtime.replica.final.height
-        (receipt,) = await self._watcher.submit(Sit(session))
-        if receipt.code != ReceiptCode.ALREADY_SEATED:
-            require_accepted(table, [receipt])
+        (result,) = await self._watcher.submit(Sit(session))
+        if result.receipt.code != ReceiptCode.ALREADY_SEATED:
+            require_accepted(table, [result])
             return True
         view = table.view(session)
         if view.session == session and view.own.seated:
@@ -72,26 +74,43 @@ class Player:
                 is 1 by default. Or this player has created 32 sessions that are still open.
         """
         table = await self._watcher.table()
-        (receipt,) = await self._watcher.submit(CreateSession(game_named(table.rules.name).number))
-        require_accepted(table, [receipt])
-        (number,) = receipt.values
+        (result,) = await self._watcher.submit(CreateSession(game_named(table.rules.name).number))
+        require_accepted(table, [result])
+        (number,) = result.receipt.values
         return await self.sit(number)
 
     @asynccontextmanager
-    async def events(self) -> AsyncIterator[AsyncIterator[TableEvent]]:
-        """Follow the bets and rolls of all sessions, from the start of an `async with` block on.
+    async def events(self, after: str | None = None) -> AsyncIterator[AsyncIterator[TableEvent]]:
+        """Follow the events of all sessions, for the duration of an `async with` block.
 
-        The block gets an async iterator of `BetPlaced` and `DiceRolled` events. Every node has
-        them in the same order. The iteration ends when the game is over.
+        The block gets an async iterator. Every node has the same events in the same order, and a
+        slow reader loses none. Where the node lacks blocks, there is an `EventsDropped` instead.
 
-        A reader that is more than 256 blocks behind loses the oldest blocks, and gets one
-        `EventsDropped` with their number. It also gets one if the node itself has skipped blocks.
+        The iteration ends after `GameEnded`, unless the node has agreed to a next game by then,
+        through `play_on` or the argument `plays_on`. It then goes on with that game's events.
+
+        Args:
+            after: The `cursor` of the last event that the program has handled. With "", the events
+                begin with the node's first game in this group. By default, they begin now.
 
         Raises:
-            OperatorError: About 60 such blocks are already open for this player.
+            OperatorError: `after` is no cursor. The iterator raises it if the table is stalled and
+                the node has not agreed to a next one, or if the stored game is damaged.
         """
-        with self._watcher.node.events.subscribe(ActionsExecuted, StateSynced) as blocks:
-            yield EventStream(self._watcher, await self._watcher.table(), blocks)
+        yield EventStream(self._watcher, await self._watcher.table(), after)
+
+    async def play_on(self) -> None:
+        """Press Play again if the game is over, or Continue if its table is stalled.
+
+        This accepts the rules that another player has proposed, or else proposes the same ones. It
+        waits as long as the others need to agree, and returns when the node's table can play. If
+        that is so already, it returns at once.
+
+        Raises:
+            RefusedError: The next table would have a computer that needs `approve`, or the game
+                cannot be continued.
+        """
+        await play_on(self._watcher)
 
     async def view(self, session: int | None = None) -> TableView:
         """Return the table after the last final block. This also works once the game is over.
@@ -106,15 +125,17 @@ class Player:
         self, condition: Callable[[TableView], object], session: int | None = None
     ) -> TableView:
         """Wait until `condition` is true for the `view` of `session`, and return that view."""
-        table = await self._watcher.table()
-        await self._watcher.wait(lambda: condition(table.view(session)))
-        return table.view(session)
+        watcher = self._watcher
+        await watcher.table()
+        await watcher.wait(lambda: condition(watcher.latest.view(session)))
+        return watcher.latest.view(session)
 
     async def approve(self, *names: str) -> None:
         """Approve computers, which can then help to make the dice at all of this group's games.
 
         The node takes no bet while the view's `unapproved` lists any. A computer in the view's
-        `join_requests` also gets this node's vote for its admission.
+        `join_requests` also gets this node's vote for its admission. For the next table, name the
+        computers that `play_on` asks for.
 
         Args:
             names: The computers' nicknames. Without any, this approves all in `unapproved`.
@@ -123,11 +144,17 @@ class Player:
             RefusedError: A name is not that of one computer that is at the table or asks to join.
                 Nobody has been approved then.
         """
-        view, control = await self.view(), Control(self._watcher.node)
+        table, control = await self._watcher.table(), Control(self._watcher.node)
+        view = table.view()
+        founders = [each for each in strangers(table, view) if each.name in names]
         present = {each.name for each in view.players if not (each.guest or each.removed)}
         present.update(each.name for each in view.unapproved)
+        present.update(each.name for each in founders)
         requests = [_request_of(name, view) for name in names if name not in present]
         keys = (each.key for each in view.unapproved if each.name in names or not names)
+        if founders:
+            table.group.set_roster(table.group.roster.approve(founders))
+            table.group.events.publish(GroupChanged())
         await control.call(ApproveComputers(tuple(keys)))
         for request in requests:
             await control.call(DecideRequest(request.id, "approve"))

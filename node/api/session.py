@@ -6,14 +6,17 @@ from functools import partial
 
 import trio
 
-from node.api.events import DiceRolled, dice_rolled
-from node.api.watcher import AwaitedRoll, TableWatcher
+from node.api.cursor import game_of
+from node.api.events import DiceRolled
+from node.api.live_blocks import AwaitedRoll
+from node.api.watcher import TableWatcher
 from node.control.commands import Play, Refused, not_playable, parse_line, refusal_text
-from node.errors import ErrorCode, OperatorError
+from node.errors import ErrorCode, NoTableError, OperatorError
 from node.game.operations import Ready, Roll, bets_of, for_roll
-from node.game.receipts import Receipt, ReceiptCode, describe
+from node.game.receipts import Receipt, ReceiptCode, describe, receipt_text
 from node.game.session import GameSession, Phase
 from node.lifecycle.open_table import OpenTable
+from node.replica.effects import SubmissionResult
 from node.replica.mempool import AnyOperation
 from node.replica.state import ChainState
 from node.texts import Text
@@ -29,8 +32,9 @@ class RefusedError(OperatorError):
     """The table or its rules refuse a request. The message says why. The game is not affected."""
 
 
-def require_accepted(table: OpenTable, receipts: Sequence[Receipt]) -> None:
-    """Raise `RefusedError` with the reasons, if any of `receipts` is a refusal."""
+def require_accepted(table: OpenTable, results: Sequence[SubmissionResult]) -> None:
+    """Raise `RefusedError` with the reasons, if any of `results` is a refusal."""
+    receipts = [result.receipt for result in results]
     if any(receipt.code for receipt in receipts):
         raise RefusedError(refusal_text(receipts, table.view(), table.rules))
 
@@ -38,7 +42,8 @@ def require_accepted(table: OpenTable, receipts: Sequence[Receipt]) -> None:
 class Session:
     """A player's seat in one session, which has its own dice, bets and shooter.
 
-    `Player.sit` and `Player.create_session` return it.
+    `Player.sit` and `Player.create_session` return it. It stays valid if the game is continued at
+    another table. A new game needs a new one.
 
     Attributes:
         number: The number with which other players can `sit` here, from 0.
@@ -46,16 +51,19 @@ class Session:
 
     def __init__(self, watcher: TableWatcher, table: OpenTable, number: int) -> None:
         self.number = number
-        self._watcher, self._table = watcher, table
+        self._watcher, self._game = watcher, game_of(table.runtime.table)
         self._serial: int | None = None  # A later session may get the same number.
         self._serial = self._state().serial
         self._bet_roll: AwaitedRoll | None = None  # That of the last bet, until it is returned.
 
-    async def bet(self, text: str) -> None:
+    async def bet(self, text: str) -> str:
         """Place a bet, and return once it is final. If the dice are out, it is for the next roll.
 
         Args:
             text: The bet and its chips, as in the terminal: `pass 10`, `field 5` or `place 6 12`.
+
+        Returns:
+            The bet's id, such as `12.0`, as in `BetPlaced`.
 
         Raises:
             RefusedError: The text is no bet, or the table refuses the bet. Or the table has
@@ -68,12 +76,15 @@ class Session:
                     f"{text!r} is not a bet: use `Session.roll` or `Session.command`"
                 )
             roll = self._next_roll()
-            (receipt,) = await self._submit(for_roll(operation, roll.number))
-            if receipt.code != ReceiptCode.TOO_LATE:
+            operation = for_roll(operation, roll.number)
+            awaited = self._watcher.blocks.expect_bets(operation)
+            (result,) = await self._submit(operation)
+            if result.receipt.code != ReceiptCode.TOO_LATE:
                 break
             await self._watcher.wait(partial(self._is_settled, roll))
-        require_accepted(self._table, [receipt])
+        require_accepted(self._table, [result])
         self._bet_roll = roll
+        return awaited.ids[result.height].popleft()
 
     async def roll(self) -> DiceRolled:
         """Finish betting, and return the roll once it is settled.
@@ -86,19 +97,18 @@ class Session:
         Raises:
             RefusedError: Nobody has a bet, the table is paused, or this player has lost the seat.
                 Or this player is the shooter, and lacks the bet that a shooter needs.
-            OperatorError: The node was far behind, and has skipped the roll's block.
+            OperatorError: The node was far behind, and has skipped the roll's block. Or the move to
+                another table has settled the roll, which `Player.events` then has.
         """
         await self._watcher.table()
         roll = self._bet_roll or self._next_roll()
         while not self._is_settled(roll):
             await self._call_roll(roll)
-        height = self._final.height
-        await self._watcher.wait(lambda: roll.result or self._watcher.height >= height)
         if self._bet_roll is roll:
             self._bet_roll = None
         if roll.result is None:
             raise OperatorError(Text("outcome_unknown_after_download"))
-        return dice_rolled(self._table, roll.result)
+        return roll.result
 
     async def command(self, text: str) -> None:
         """Carry out a command of the terminal that plays or votes, and return once it is final.
@@ -113,7 +123,7 @@ class Session:
         play = await self._parse(text)
         require_accepted(self._table, await self._submit(*play.operations))
 
-    async def _submit(self, *operations: AnyOperation) -> list[Receipt]:
+    async def _submit(self, *operations: AnyOperation) -> list[SubmissionResult]:
         """Submit operations that may make a bet."""
         try:
             return await self._watcher.submit(*operations)
@@ -137,9 +147,9 @@ class Session:
     async def _call_roll(self, roll: AwaitedRoll) -> None:
         """Ask for the roll, and wait until it is settled or asking again could succeed."""
         height = self._final.height
-        (receipt,) = await self._watcher.submit(Roll(self.number, roll.number))
-        if receipt.code not in _ROLL_IS_COMING:
-            require_accepted(self._table, [receipt])
+        (result,) = await self._watcher.submit(Roll(self.number, roll.number))
+        if (receipt := result.receipt).code not in _ROLL_IS_COMING:
+            require_accepted(self._table, [result])
         if receipt.code:
             await self._watcher.submit(Ready(self.number, roll=roll.number))
 
@@ -168,10 +178,16 @@ class Session:
 
     def _next_roll(self) -> AwaitedRoll:
         session = self._state()
-        return self._watcher.expect_roll(session.serial, session.rolls + 1)
+        return self._watcher.blocks.expect_roll(self._game, session.serial, session.rolls + 1)
 
     def _is_settled(self, roll: AwaitedRoll) -> bool:
         return roll.result is not None or self._state().rolls >= roll.number
+
+    @property
+    def _table(self) -> OpenTable:
+        if game_of((table := self._watcher.latest).runtime.table) != self._game:
+            raise NoTableError(receipt_text(Receipt(ReceiptCode.GAME_OVER)))
+        return table
 
     @property
     def _final(self) -> ChainState:

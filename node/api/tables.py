@@ -7,6 +7,7 @@ from functools import partial
 
 import trio
 
+from node.api.next_table import follow_offers
 from node.api.player import Player
 from node.api.watcher import TableWatcher
 from node.control.control import Control
@@ -38,6 +39,7 @@ async def host_table(
     *,
     seats: int = 1,
     rules: Mapping[str, int | str] | None = None,
+    plays_on: bool = False,
     data_dir: str | os.PathLike[str] | None = None,
     listen: str = LOOPBACK,
 ) -> AsyncIterator[Player]:
@@ -54,6 +56,8 @@ async def host_table(
         seats: The number of nodes that start the game, including this one, from 1 to 16.
         rules: The changes to the default rules, such as `{"max_sessions": 10}`. The names are
             `game`, `buy_in`, `bank`, and those that `bitcraps rules` lists.
+        plays_on: Whether the node agrees by itself when another player presses Play again or
+            Continue, and follows the group if that has moved on. See also `Player.play_on`.
         data_dir: The directory for the player's keys and tables, as for `--data`. By default, the
             node has a temporary directory, which is deleted when the block ends.
         listen: The node's address as `HOST:PORT`, where port 0 is any free port. By default, only
@@ -81,7 +85,7 @@ async def host_table(
     def has_invite(stage: Stage) -> bool:
         return isinstance(stage, AtTable) or (isinstance(stage, Hosting) and seats > 1)
 
-    async with _open_node(host, name, data_dir, listen) as watcher:
+    async with _open_node(host, name, data_dir, listen, plays_on=plays_on) as watcher:
         await watcher.node.stage.wait_for(lambda each: has_invite(each) or each == Stopped())
         yield await _player_of(watcher)
 
@@ -93,6 +97,7 @@ async def join_table(
     *,
     votes: bool = True,
     approves_newcomers: bool = False,
+    plays_on: bool = False,
     data_dir: str | os.PathLike[str] | None = None,
     listen: str | None = None,
 ) -> AsyncIterator[Player]:
@@ -111,6 +116,8 @@ async def join_table(
             and the table plays on if it stops.
         approves_newcomers: Whether the node admits and approves later computers by itself, as
             `host_table` does. Whoever has an invite can then bring enough to choose the dice.
+        plays_on: As for `host_table`. The node does not agree while the next table would have a
+            computer that needs `Player.approve`.
         data_dir: As for `host_table`.
         listen: As for `host_table`. The default is loopback if the invite leads only there.
             Otherwise it is the directory's saved setting, or else all interfaces.
@@ -126,7 +133,9 @@ async def join_table(
         listen = LOOPBACK
     join = partial(Node.join, invite=parsed)
     approves = Approves.INVITED if approves_newcomers else Approves.INVITED_PHONES
-    async with _open_node(join, name, data_dir, listen, votes=votes, approves=approves) as watcher:
+    async with _open_node(
+        join, name, data_dir, listen, votes=votes, approves=approves, plays_on=plays_on
+    ) as watcher:
         yield await _admitted_player(watcher)
 
 
@@ -203,6 +212,7 @@ async def _open_node(
     *,
     votes: bool = True,
     approves: Approves = Approves.INVITED,
+    plays_on: bool = False,
 ) -> AsyncIterator[TableWatcher]:
     """Run a node for the duration of a block. `begin` makes it host or join a table."""
     with kept_or_temporary(None if directory is None else resolve_folder(directory)) as root:
@@ -214,8 +224,10 @@ async def _open_node(
             if listen == LOOPBACK:  # As a saved setting, it would hide the player's later tables.
                 node.create_keys(player_config(data_dir, name))
             begin(node, config)
-            watcher = TableWatcher(node, config.nickname)
+            watcher = TableWatcher(node, config.nickname, plays_on=plays_on)
             nursery.start_soon(watcher.run)
+            if plays_on:
+                nursery.start_soon(node.for_each_table, partial(follow_offers, node))
             yield watcher
 
 

@@ -13,7 +13,6 @@ import msgspec
 import trio
 
 from node.errors import ErrorCode, NodeEndedError, OperatorError
-from node.game.receipts import BlockResult
 from node.replica.effects import BlockExecuted, DiceRevealed, PeerId
 from node.texts import Wording
 from node.views.lobby import LobbyView
@@ -33,16 +32,6 @@ class BlockFinalized(msgspec.Struct, frozen=True, gc=False):
     hash: bytes
     time_ms: int
     actions: int
-
-
-class ActionsExecuted(msgspec.Struct, frozen=True, gc=False):
-    """Event: follows `BlockExecuted`, for subscribers that also need a block's operations.
-
-    `envelopes` has the signed action for each of `result.actions`.
-    """
-
-    result: BlockResult
-    envelopes: tuple[bytes, ...]
 
 
 class LinkChanged(msgspec.Struct, frozen=True):
@@ -126,7 +115,6 @@ class EventsDropped(msgspec.Struct, frozen=True):
 Event: TypeAlias = (
     BlockFinalized
     | BlockExecuted
-    | ActionsExecuted
     | DiceRevealed
     | LinkChanged
     | PeerBanned

@@ -52,7 +52,6 @@ from node.replica.replica import Replica, Setup
 from node.replica.state import ChainState
 from node.runtime.departure import Departure
 from node.runtime.events import (
-    ActionsExecuted,
     BlockFinalized,
     EventDispatcher,
     Halted,
@@ -565,7 +564,6 @@ class ProtocolRuntime:
                 case BlockExecuted():
                     self._guest_actions.on_block_executed(effect.result, envelopes)
                     self._on_block_executed(effect)
-                    self.events.publish(ActionsExecuted(effect.result, envelopes))
                     has_rolled = has_rolled or bool(effect.result.rolls)
                 case DiceRevealed():
                     self.events.publish(effect)

@@ -184,6 +184,8 @@ def embed_a_node(reader: Reader) -> None:
     watcher = reader.start_script(f"{python} docs/examples/watch_table.py INVITE", invite)
     watcher.read("Watching Bot's table")
     watcher.read(r"Roll \d+: \([1-6], [1-6]\)")
+    script = f"{python} docs/examples/scoreboard.py INVITE runs/scoreboard"
+    reader.start_script(script, invite).read(r"Score: Bot [-+]\d+")
 
     example = reader.start_script(f"{python} docs/examples/key_value.py")
     text = DOCUMENTS["embed-a-node.md"].read_text("utf-8")

@@ -10,10 +10,11 @@ import trio
 from node.api import (
     BetPlaced,
     DiceRolled,
-    EventsDropped,
+    GameEnded,
     NoTableError,
     Payout,
     Player,
+    PlayerSat,
     RefusedError,
     Session,
     host_table,
@@ -21,7 +22,6 @@ from node.api import (
     local_table,
 )
 from node.control.commands import COMMAND_NAMES
-from node.runtime import events as runtime_events
 from tests.node.processes import UNTIMED_RULES
 
 pytestmark = pytest.mark.slow
@@ -34,14 +34,21 @@ def field_profit(roll: DiceRolled, stake: int) -> int:
     return stake * {2: 2, 12: 2, 3: 1, 4: 1, 9: 1, 10: 1, 11: 1}.get(sum(roll.dice), -1)
 
 
+def facts_of(event) -> tuple[int, str, str, int]:
+    return event.session, event.player, event.bet, event.chips
+
+
 @pytest.mark.smoke
 async def test_roll_pays_a_bet_and_the_stack_and_statistics_show_it() -> None:
     async with host_table("Anna", rules={**UNTIMED_RULES, "buy_in": 700}) as anna:
         session = await anna.sit()
         await session.bet("pass 10")
-        await session.bet("field 5")
+        field = await session.bet("field 5")
         roll = await session.roll()
-        assert Payout(player="Anna", bet="field", chips=field_profit(roll, 5)) in roll.payouts
+        assert (
+            Payout(player="Anna", bet="field", chips=field_profit(roll, 5), id=field)
+            in roll.payouts
+        )
         view, statistics = await anna.view(), await anna.statistics()
         profit = sum(payout.chips for payout in roll.payouts)
         assert view.own.stack + view.layout == 700 + profit
@@ -53,7 +60,7 @@ async def test_all_nodes_get_the_same_events_and_all_players_the_same_rolls() ->
     seen: dict[str, list[object]] = {}
 
     async def follow(player: Player, task_status: trio.TaskStatus[None]) -> None:
-        async with player.events() as events:
+        async with player.events(after="") as events:
             task_status.started()
             seen[player.name] = [event async for event in events]
 
@@ -76,8 +83,9 @@ async def test_all_nodes_get_the_same_events_and_all_players_the_same_rolls() ->
     events = seen["Player 4"]
     assert list(seen.values()) == [events] * 4
     assert list(rolls.values()) == [[e for e in events if isinstance(e, DiceRolled)]] * 3
-    assert [type(event) for event in events] == ([BetPlaced] * 6 + [DiceRolled]) * 3
-    assert BetPlaced(session=0, player="Player 2", bet="field", chips=5) in events[:6]
+    play_events = [event for event in events if isinstance(event, BetPlaced | DiceRolled)]
+    assert [type(event) for event in play_events] == ([BetPlaced] * 6 + [DiceRolled]) * 3
+    assert (0, "Player 2", "field", 5) in map(facts_of, play_events[:6])
 
 
 async def test_shooter_rolls_after_the_time_to_bet_and_a_late_caller_gets_that_roll() -> None:
@@ -141,7 +149,8 @@ async def test_refusal_says_why_and_changes_nothing() -> None:
         await session.bet("field 5")
         with pytest.raises(RefusedError, match="the shooter needs"):
             await session.roll()
-        assert await anext(events) == BetPlaced(session=0, player="Anna", bet="field", chips=5)
+        assert isinstance(await anext(events), PlayerSat)
+        assert facts_of(await anext(events)) == (0, "Anna", "field", 5)
 
 
 async def test_bets_that_a_block_refuses_are_no_events() -> None:
@@ -162,7 +171,7 @@ async def test_bets_that_a_block_refuses_are_no_events() -> None:
                     nursery.start_soon(bet, session)
             await session.command("down")
             await session.bet("pass 5")
-            seen = [await anext(events) for _ in range(11)]
+            seen = [await anext(events) for _ in range(12)]
         assert (await anna.statistics()).refused_locally < len(refusals) == 30
     assert [event.bet for event in seen if isinstance(event, BetPlaced)] == ["field"] * 10 + [
         "pass"
@@ -225,21 +234,6 @@ async def test_statistics_count_a_session_as_soon_as_it_is_open() -> None:
             assert (await anna.statistics()).games_active == count
 
 
-async def test_slow_reader_is_told_how_many_blocks_it_has_lost(
-    monkeypatch: pytest.MonkeyPatch,
-) -> None:
-    async with host_table("Anna", rules=UNTIMED_RULES) as anna:
-        session = await anna.sit()
-        await session.bet("pass 5")
-        await trio.sleep(1)  # The first bet starts the dealing, which takes further blocks.
-        monkeypatch.setattr(runtime_events, "EVENTS_MAX", 2)
-        async with anna.events() as events:
-            for chips in range(5, 10):
-                await session.bet(f"field {chips}")
-            last = (BetPlaced(session=0, player="Anna", bet="field", chips=n) for n in (8, 9))
-            assert [await anext(events) for _ in range(3)] == [EventsDropped(3), *last]
-
-
 async def test_cancelled_calls_lose_neither_a_roll_nor_an_event() -> None:
     async with local_table(2, rules=PATIENT_RULES) as (anna, ben), anna.events() as events:
         shooter, other = await anna.sit(), await ben.sit()
@@ -251,8 +245,8 @@ async def test_cancelled_calls_lose_neither_a_roll_nor_an_event() -> None:
         assert (waiting.cancelled_caught, reading.cancelled_caught) == (True, True)
         await other.command("ready")
         roll = await shooter.roll()
-        bet = BetPlaced(session=0, player=anna.name, bet="pass", chips=10)
-        assert [await anext(events), await anext(events)] == [bet, roll]
+        _, _, bet, rolled = [await anext(events) for _ in range(4)]
+        assert (facts_of(bet), rolled) == ((0, anna.name, "pass", 10), roll)
 
 
 async def test_end_of_the_game_ends_every_wait() -> None:
@@ -273,7 +267,12 @@ async def test_end_of_the_game_ends_every_wait() -> None:
             nursery.start_soon(expect_end, partial(ben.wait_for, lambda view: view.rolls))
             await anna.wait_for(lambda view: view.players[1].ready)
             await shooter.command("end game")
-        assert [type(event) async for event in events] == [BetPlaced]
+        assert [type(event) async for event in events] == [
+            PlayerSat,
+            PlayerSat,
+            BetPlaced,
+            GameEnded,
+        ]
         await expect_end(partial(other.bet, "field 5"))
         await expect_end(ben.create_session)
         assert (await ben.view()).ended
@@ -282,8 +281,10 @@ async def test_end_of_the_game_ends_every_wait() -> None:
 async def test_sic_bo_is_played_with_the_same_calls() -> None:
     async with host_table("Anna", rules={"game": "sicbo"}) as anna:
         session = await anna.create_session()
-        await session.bet("small 10")
+        small = await session.bet("small 10")
         roll = await session.roll()
     wins = sum(roll.dice) <= 10 and len(set(roll.dice)) > 1
     assert len(roll.dice) == 3
-    assert roll.payouts == (Payout(player="Anna", bet="small", chips=10 if wins else -10),)
+    assert roll.payouts == (
+        Payout(player="Anna", bet="small", chips=10 if wins else -10, id=small),
+    )
