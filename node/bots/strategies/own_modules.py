@@ -32,19 +32,19 @@ class OwnModules:
         finally:
             if is_added and entry in sys.path:
                 sys.path.remove(entry)
-            if len(sys.modules) > count:
-                self._adopt([*sys.modules][count:])
+            if len(sys.modules) > count:  # Take a copy, because other threads import too.
+                self._adopt(dict([*sys.modules.copy().items()][count:]))
             for name in self._modules:
                 sys.modules.pop(name, None)
 
-    def _adopt(self, imported: list[str]) -> None:
-        own = {*self._modules, *filter(self._is_in_folder, imported)}
+    def _adopt(self, imported: dict[str, ModuleType]) -> None:
+        own = {*self._modules, *(name for name, each in imported.items() if self._holds(each))}
         self._modules |= {
-            name: sys.modules[name] for name in imported if name.partition(".")[0] in own
+            name: module for name, module in imported.items() if name.partition(".")[0] in own
         }
 
-    def _is_in_folder(self, name: str) -> bool:
-        if (spec := getattr(sys.modules[name], "__spec__", None)) is None:
+    def _holds(self, module: ModuleType) -> bool:
+        if (spec := getattr(module, "__spec__", None)) is None:
             return False
         places = spec.submodule_search_locations or [spec.origin or ""]
         return any(Path(place).parent == self._folder for place in places)
