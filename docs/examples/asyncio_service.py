@@ -11,14 +11,14 @@ from node.api import DiceRolled, host_table
 
 
 class TrioThread:
-    """Lets asyncio tasks use trio objects. Errors and cancellation work as they do under trio."""
+    """Lets asyncio tasks use trio objects."""
 
     def __init__(self, nursery: trio.Nursery) -> None:
         """Create this in trio's thread, as `trio_thread` does."""
         self._nursery, self._token = nursery, trio.lowlevel.current_trio_token()
 
     async def call[T](self, call: Awaitable[T]) -> T:
-        """Await a call such as `player.view()` in trio's thread."""
+        """Await a call such as `player.view()` in trio's thread. It can be cancelled."""
         outcome, scope = Future[T](), trio.CancelScope()
 
         async def run() -> None:

@@ -187,6 +187,10 @@ def embed_a_node(reader: Reader) -> None:
     script = f"{python} docs/examples/scoreboard.py INVITE runs/scoreboard"
     reader.start_script(script, invite).read(r"Score: Bot [-+]\d+")
 
+    service = reader.start_script(f"{python} docs/examples/asyncio_service.py")
+    service.read(r"Roll 3: \([1-6], [1-6]\)")
+    assert service.process.wait(TIMEOUT_SECONDS) == 0
+
     example = reader.start_script(f"{python} docs/examples/key_value.py")
     text = DOCUMENTS["embed-a-node.md"].read_text("utf-8")
     for line in re.findall(r"```text\n(Node .*?)```", text, re.DOTALL)[0].splitlines():
