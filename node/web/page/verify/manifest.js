@@ -16,7 +16,7 @@ export const paramsOf = (descriptor) => decode(decode(descriptor)[PARAMS_FIELD])
  * @returns {?Manifest}
  */
 export function manifestOf(descriptor) {
-  const choice = paramsOf(descriptor)[RULES_FIELD];
+  const choice = descriptor.length ? paramsOf(descriptor)[RULES_FIELD] : [];
   const [number, encoded] = choice.length ? decode(choice) : [];
   if (number !== PACKAGED) return null;
   /** @type {[string, string, Bytes, number, Bytes, [string, number][], Decoded[][]]} */
