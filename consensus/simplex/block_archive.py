@@ -23,5 +23,6 @@ class BlockArchive:
 
     def load(self, hash_: bytes) -> tuple[bytes, bytes, bytes] | None:
         """Return a block as a `LoadBlock` does."""
-        block = self._blocks.get(hash_)
-        return block and (block.header, block.body, self._certificates.get(hash_, b""))
+        if (block := self._blocks.get(hash_)) is None:
+            return None
+        return block.header, block.body, self._certificates.get(hash_, b"")
