@@ -13,7 +13,7 @@ import trio
 from docs.examples import scoreboard
 from node.api import GameEnded, host_table
 from tests.harness.hangs import TIMEOUT_SECONDS
-from tests.node.api.test_events import end_game, play, read
+from tests.node.api.games import end_game, play, read
 from tests.node.processes import ROOT, UNTIMED_RULES
 
 KILLS_PER_GAME = 3
