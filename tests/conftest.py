@@ -248,6 +248,9 @@ def browser() -> Iterator[Browser]:
     """The one Chromium of this test process. Playwright cannot be started twice in a thread."""
     from playwright.sync_api import expect, sync_playwright
 
+    from tests.aimed_clicks import aim_each_click
+
+    aim_each_click()
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)

@@ -25,6 +25,7 @@ from node.app.demo_table import NodeProcess
 from node.control.control_socket import open_control
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet
+from tests.aimed_clicks import aim_each_click
 from tests.docs.markdown import find_commands
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.node.processes import ROOT, UNTIMED_RULES
@@ -53,6 +54,7 @@ TERMINAL = """<body style="margin: 0; background: #14181d; color: #dde3ea">
 def open_page(width: int, height: int, scale: float = 1) -> Iterator[Page]:
     """Yield a page of this size in CSS pixels, each of which is `scale` pixels wide."""
     with sync_playwright() as playwright:
+        aim_each_click()
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         yield browser.new_page(
             viewport={"width": width, "height": height},

@@ -117,8 +117,9 @@ class Tab(ABC):
         def hits() -> bool:
             move = {"type": "pointerMove", **self.wait_for(selector, text)}
             self.evaluate(f"({INTERCEPT_JS})(...{json.dumps([selector, text])})")
+            away = {"type": "pointerMove", "x": 0, "y": 0}  # Or this might be a double click.
             buttons = [{"type": kind, "button": 0} for kind in ("pointerDown", "pointerUp")]
-            self.perform({"type": "pointer", "id": "mouse", "actions": [move, *buttons]})
+            self.perform({"type": "pointer", "id": "mouse", "actions": [away, move, *buttons]})
             wait_until(lambda: self.evaluate("isHit") is not None)
             return bool(self.evaluate("isHit"))
 

@@ -19,6 +19,7 @@ from typing import override
 
 from playwright.sync_api import Page, expect, sync_playwright
 
+from tests.aimed_clicks import aim_each_click
 from tests.e2e.rooms import PHONE, on_loopback
 from tests.fork_server import QuickPopen
 from tests.frozen import ARCHIVE, EXPECTED_FILE, PASSPHRASE, PHONE_FILE, SAMPLES
@@ -270,6 +271,7 @@ def main(bin_dir: str = "") -> None:
         sys.exit("The samples would contain your addresses. Run this command with `unshare -r`.")
     expect.set_options(timeout=TIMEOUT_MS)
     with sync_playwright() as playwright:
+        aim_each_click()
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         phone = browser.new_page(viewport=PHONE)
         target = freeze(Path(bin_dir).absolute() if bin_dir else None, SAMPLES, phone)

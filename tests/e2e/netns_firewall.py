@@ -19,6 +19,7 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from node.network.invite import format_invite, parse_invite
 from node.storage.config import DataDir, write_config
+from tests.aimed_clicks import aim_each_click
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.hangs import TIMEOUT_MS
 from tests.harness.homes import ip, new_namespace, run_in_namespace
@@ -144,6 +145,7 @@ def main(root: Path) -> None:
         enter = stack.enter_context
         relay = enter(running_mosquitto(authority, RELAY))
         anna, ben, carla = (enter(Laptop(root / n, enter(new_namespace()), relay)) for n in HOSTS)
+        aim_each_click()
         browser = enter(sync_playwright()).chromium.launch(
             executable_path=CHROMIUM, args=(*CHROMIUM_ARGS, "--no-proxy-server")
         )

@@ -25,6 +25,7 @@ from playwright.sync_api import Page, expect, sync_playwright
 from consensus.encoding import encode
 from node.control.control_socket import ControlClient
 from node.network.invite import parse_invite
+from tests.aimed_clicks import aim_each_click
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
 from tests.harness.homes import (
@@ -154,6 +155,7 @@ def open_phone(home: Home, root: Path) -> Iterator[Page]:
     with sync_playwright() as playwright:
         # Chromium does not read SSL_CERT_FILE.
         arguments = (*CHROMIUM_ARGS, "--ignore-certificate-errors", "--no-proxy-server")
+        aim_each_click()
         browser = playwright.chromium.launch(executable_path=program, args=arguments)
         page = browser.new_page(viewport={"width": 390, "height": 760})
         page.set_default_timeout(TIMEOUT_MS)

@@ -24,6 +24,7 @@ from node.network.invite import Invite
 from node.network.invite_dialing import dial_inviter
 from node.network.server_checks import check_servers
 from node.storage.internet import NO_PUBLIC_SERVERS_VARIABLE, PUBLIC_RELAYS
+from tests.aimed_clicks import aim_each_click
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.hangs import TIMEOUT_MS
 from tests.harness.homes import ip, run_in_namespace
@@ -126,6 +127,7 @@ def expect_cause_on_pages(network: Network, cause: str, advice: str) -> None:
     """Check that a host with the built-in relays and a joiner read this cause and this advice."""
     with host_and_joiner(network, ()) as apps, sync_playwright() as playwright:
         arguments = (*CHROMIUM_ARGS, "--no-proxy-server")
+        aim_each_click()
         page = playwright.chromium.launch(executable_path=CHROMIUM, args=arguments).new_page()
         page.set_default_timeout(TIMEOUT_MS)
         expect.set_options(timeout=TIMEOUT_MS)

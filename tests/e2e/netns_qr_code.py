@@ -18,6 +18,7 @@ from playwright.sync_api import Page, expect, sync_playwright
 from node.network.invite import parse_invite
 from node.storage.app_settings import update_app_settings
 from node.storage.config import DataDir
+from tests.aimed_clicks import aim_each_click
 from tests.english import english
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
@@ -50,6 +51,7 @@ def check_switch(root: Path, wired: int, wireless: int) -> None:
     with ExitStack() as stack:
         anna = stack.enter_context(start_app(root / "Anna"))
         chromium = stack.enter_context(sync_playwright()).chromium
+        aim_each_click()
         browser = chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         page = browser.new_page(viewport={"width": 1280, "height": 720}, reduced_motion="reduce")
         page.set_default_timeout(TIMEOUT_MS)

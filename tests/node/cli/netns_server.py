@@ -21,6 +21,7 @@ from playwright.sync_api import sync_playwright
 from node.storage.app_settings import load_app_settings
 from node.storage.config import DataDir
 from node.web.guests.server import PORTS
+from tests.aimed_clicks import aim_each_click
 from tests.harness.chromium import CHROMIUM, CHROMIUM_ARGS
 from tests.harness.hangs import TIMEOUT_MS, TIMEOUT_SECONDS
 from tests.harness.proxies import NAME, SERVER_FILES, caddy_proxy
@@ -118,6 +119,7 @@ class Machine:
 def take_a_seat(link: str) -> None:
     """Open the link on a phone, and wait until it can bet."""
     with sync_playwright() as playwright:
+        aim_each_click()
         browser = playwright.chromium.launch(executable_path=CHROMIUM, args=CHROMIUM_ARGS)
         phone = browser.new_page(ignore_https_errors=True, viewport={"width": 390, "height": 800})
         phone.set_default_timeout(TIMEOUT_MS)

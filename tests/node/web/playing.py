@@ -25,7 +25,7 @@ ROUND_TRIP_JS = "import('/net/requests.js').then((m) => m.askOnce('seat_proof', 
 TOO_MUCH = 1_000_000
 
 
-def roll_once(page: Page, press: Press = Locator.click) -> None:
+def roll_once(page: Page, press: Press = lambda button: button.click()) -> None:
     """Press the primary button until one roll has happened."""
     primary, die = page.locator("#primary"), page.locator("#dice .die").first
     # This label is temporary and offers no action yet.

@@ -56,6 +56,8 @@ STAGED_NODE_JS = """(() => {
       if (operations || envelope) {
         posted.push([type, operations ?? envelope]);
         window.reply = (result) => push({ type: "reply", id, result: [result] });
+        const results = (result) => (operations ?? [envelope]).map(() => result);
+        window.replyToAll = (result) => push({ type: "reply", id, result: results(result) });
         if (holdsReplies) return;
       }
       push({ type: "error", id, error: "", code: "refused" });

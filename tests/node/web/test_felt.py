@@ -194,6 +194,7 @@ def test_sic_bo_can_be_played_and_verified_in_the_browser(visit: Visit, tmp_path
         sit(page)
         bet_button(page, "small").click()
         bet_button(page, "pair 1 2").click()
+        expect(page.locator("body > .toast")).to_contain_text("on Pair of 1 and 2")
         roll_once(page)
         expect(page.locator("#dice .die")).to_have_count(3)
         expect(page.locator("#hint")).to_contain_text(re.compile("You (won|lost|broke even)"))

@@ -1,6 +1,6 @@
 /** @file Describes a bet, and says why it is closed. */
 
-import { errorText, formatNames, nodeText } from "../lib/format.js";
+import { errorText, formatList, formatNames, nodeText } from "../lib/format.js";
 import { isOwner } from "../lib/viewer.js";
 import { hasText, inEnglish, t } from "../texts/catalog.js";
 
@@ -10,7 +10,7 @@ import { hasText, inEnglish, t } from "../texts/catalog.js";
  * @param {Game} game
  * @param {string} name
  */
-export function describeBet({ hasPuck, manifest, areas, pointNumbers, bar }, name) {
+export function describeBet({ game, hasPuck, manifest, areas, pointNumbers, bar }, name) {
   const [word, ...numbers] = name.split(" ");
   /** @type {Record<string, string | false | undefined>} */
   const aliases = numbers.length
@@ -23,8 +23,10 @@ export function describeBet({ hasPuck, manifest, areas, pointNumbers, bar }, nam
     return [label.includes(n) ? label : `${label} ${n}`, t(`table.betRules.${key}`, { n, bar })];
   }
   const area = areas.get(name);
+  const title = n || manifest || !area ? inEnglish(name) : nodeText(area.group);
+  const sicboKey = `table.sicboNames.${word}`;
   return [
-    n || manifest || !area ? inEnglish(name) : nodeText(area.group),
+    game === "sicbo" && hasText(sicboKey) ? t(sicboKey, { n: formatList(numbers) }) : title,
     area ? nodeText(`${area.rule.replace(/\.$/, "")}.`) : "",
   ];
 }
@@ -100,7 +102,9 @@ export function approvalReason({ view }) {
  */
 export function closedReason(game, name) {
   if (noBetsReason(game)) return noBetsReason(game);
-  const { closed_reason: reason, max_bet: max } = /** @type {BettingArea} */ (game.areas.get(name));
+  const area = game.areas.get(name);
+  if (!area) return t("table.betMoved");
+  const { closed_reason: reason, max_bet: max } = area;
   if (reason && max) return t("table.maxBet", { n: max });
   if (reason && game.view.match) return t("plain.refused.bet");
   if (!reason) return "";

@@ -138,6 +138,9 @@ export function dropConfirmedChanges() {
     if (!change.inFlight && change.height <= game.view.height) delete betting.pending[name];
 }
 
+/** A player who holds a button down wants to know what it does. */
+const heldReason = () => (feedback.isLongPress() ? t("table.heldDown") : "");
+
 /**
  * Add exactly `amount` chips to a bet, or none. The default is one tap of the selected chip.
  *
@@ -146,7 +149,7 @@ export function dropConfirmedChanges() {
  * @param {string} [title] What a screen reader calls the bet.
  */
 export function placeBet(name, amount, title = betTitle(game, name)) {
-  const reason = closedReason(game, name);
+  const reason = closedReason(game, name) || heldReason();
   if (reason) return feedback.say(reason);
   const area = /** @type {BettingArea} */ (game.areas.get(name));
   const stake = game.displayedBets[name] ?? 0;
@@ -156,19 +159,24 @@ export function placeBet(name, amount, title = betTitle(game, name)) {
     return feedback.say(t(game.view.match ? "plain.refused.amount" : "table.notEnoughChips"));
   if (n === (amount ?? betting.chip))
     feedback.say(t("table.placed", { n: stake + n, bet: title }), true);
+  else if (n > Math.ceil(betting.chip / area.step) * area.step)
+    feedback.say(t("table.raised", { n }));
   else feedback.say(t("table.rounded", { n }));
   return changeStakes([[name, n]], op.bet(name, n));
 }
 
 /**
- * Bet the selected chip on a combination such as the horn.
+ * Bet on a combination such as the horn.
  *
  * @param {Combination} combination
+ * @param {[string, number][]} [stakes] The chips for its parts. The default is the selected chip.
  */
-export function placeCombination(combination) {
-  const stakes = combinationStakes(combination, betting.chip);
+export function placeCombination(
+  combination,
+  stakes = combinationStakes(combination, betting.chip),
+) {
   const n = totalStake(stakes);
-  const reason = noBetsReason(game) || errorText(combination.closed_reason);
+  const reason = noBetsReason(game) || errorText(combination.closed_reason) || heldReason();
   if (reason) return feedback.say(reason);
   if (n > availableChips(game)) return feedback.say(t("table.notEnoughChips"));
   feedback.say(t("table.placed", { n, bet: inEnglish(combination.title) }));
@@ -176,14 +184,14 @@ export function placeCombination(combination) {
 }
 
 /**
- * Turn the named bets on or off for the coming rolls.
+ * Turn the named bets on or off for the coming rolls, or return them to the default.
  *
  * @param {string[]} names
- * @param {boolean} isOn
+ * @param {import("./operations.js").Call} call
  */
-export async function callBets(names, isOn) {
-  if (await submit(names.map((name) => op.call(name, isOn))))
-    feedback.say(isOn ? t("table.myBets.turnedOn") : t("table.myBets.turnedOff"), true);
+export async function callBets(names, call) {
+  if (await submit(names.map((name) => op.call(name, call))))
+    feedback.say(t(`table.myBets.called.${call}`), call === "off");
 }
 
 /**
@@ -220,6 +228,7 @@ export function onToolButton(name) {
     return betting.tool && feedback.say(t(`table.toolPrompt.${betting.tool}`), true);
   }
   if (name === "repeat") return repeatBets();
+  if (heldReason()) return feedback.say(heldReason());
   const last = betting.undoStack.pop();
   if (!last) return feedback.say(t("table.nothingToUndo"));
   const depth = betting.undoStack.length;

@@ -30,6 +30,8 @@ const inGame = (name, fields = {}) =>
 const forRoll = (name, fields = {}) =>
   inGame(name, { roll: Math.max(1, game.view.rolls + 1), ...fields });
 
+/** @typedef {"default" | "on" | "off"} Call Whether a bet works. The default depends on the roll. */
+
 /** The named operations of the HTTP API. `bet` is a bet's name. */
 export const op = {
   sit: () => inGame("sit"),
@@ -46,8 +48,8 @@ export const op = {
   reduce: (bet, amount) => forRoll("take_down", { bet, amount }),
   /** @param {string} bet */
   takeDown: (bet) => forRoll("take_down", { bet }),
-  /** @param {string} bet @param {boolean} isOn */
-  call: (bet, isOn) => forRoll("call", { bet, working: isOn ? "on" : "off" }),
+  /** @param {string} bet @param {Call} working */
+  call: (bet, working) => forRoll("call", { bet, working }),
   passDice: () => forRoll("pass_dice"),
   ready: () => forRoll("ready"),
   /** @param {boolean} stay */
@@ -83,7 +85,12 @@ const PROTOCOL_FORMS = {
   bet: ({ session, bet, amount }) => [4, session, ...keyOf(bet), amount],
   take_down: ({ session, bet, amount }) =>
     amount === undefined ? [6, session, ...keyOf(bet)] : [5, session, ...keyOf(bet), amount],
-  call: ({ session, bet, working }) => [7, session, ...keyOf(bet), working === "on" ? 1 : 2],
+  call: ({ session, bet, working }) => [
+    7,
+    session,
+    ...keyOf(bet),
+    { default: 0, on: 1, off: 2 }[working],
+  ],
   ready: ({ session, stay }) => [8, session, stay == null ? 0 : stay ? 1 : 2],
   roll: ({ session }) => [9, session],
   pass_dice: ({ session }) => [10, session],

@@ -3,15 +3,19 @@
 import { signed } from "../lib/format.js";
 import { t } from "../texts/catalog.js";
 import { h } from "./dom.js";
+import { ignoreSecondTap, isSecondTap } from "./taps.js";
 
 /**
- * Return a click handler that ignores the second click of a double click, which would land on
+ * Return a click handler that ignores the second tap of a double tap, which would land on
  * whatever has taken the button's place.
  *
  * @param {() => unknown} action
  * @returns {OnClick}
  */
-export const singleClick = (action) => (event) => void (event.detail > 1 || action());
+export const singleClick = (action) => () => {
+  ignoreSecondTap();
+  if (!isSecondTap()) action();
+};
 
 /**
  * Return a gold button, with an optional caption below its label.

@@ -131,14 +131,14 @@ function verifiedArea(area, bets, options, stake, point) {
  */
 function manifestArea(area, manifest, stake) {
   const { range, ...bet } = /** @type {ManifestBet} */ (manifest.bets.get(area.name));
-  const [least, most] = [Math.ceil(range[0] / bet.step), Math.floor(range[1] / bet.step)];
+  const least = Math.ceil(range[0] / bet.step);
   const min = Math.max(bet.step, least * bet.step - Math.max(0, stake));
   return {
     ...area,
     ...bet,
     flat: "",
     min_bet: min,
-    max_bet: Math.min(area.max_bet, most * bet.step),
+    max_bet: Math.min(area.max_bet, range[1]),
   };
 }
 

@@ -15,6 +15,7 @@ import { captioned, checkedField, primaryButton, rowText } from "../../ui/contro
 import { $, h } from "../../ui/dom.js";
 import { icon, TOSSED_DICE } from "../../ui/icons.js";
 import { avatar, initial, playerClass } from "../../ui/player.js";
+import { isSecondTap } from "../../ui/taps.js";
 import { state } from "./state.js";
 
 /** @typedef {string} StatusKey A key below `lobby.status` in the catalog. */
@@ -161,7 +162,7 @@ export function nameForm({ onName, problem, terms, freeName, remedy }) {
     ? [t("lobby.joinAs", { name: offered }), t("lobby.orRename")]
     : captioned("lobby.takeSeat");
   /** @param {MouseEvent} event The second tap of a double tap must not accept that name. */
-  const onclick = (event) => void (offered && event.detail > 1 && event.preventDefault());
+  const onclick = (event) => void (offered && isSecondTap() && event.preventDefault());
   return h(
     "form",
     { onsubmit },

@@ -11,7 +11,7 @@ import {
   totalStake,
 } from "../../game/amounts.js";
 import { blockedReason, closedReason, describeBet } from "../../game/bets.js";
-import { betting, callBets, placeBet, takeDown } from "../../game/betting.js";
+import { betting, callBets, placeBet, placeCombination, takeDown } from "../../game/betting.js";
 import { op, submit } from "../../game/operations.js";
 import { chips as formatChips } from "../../lib/format.js";
 import { sleep } from "../../lib/sleep.js";
@@ -25,7 +25,11 @@ import { bettors, chipTray } from "./chips.js";
 import { combinationProperties, moreBetGroups } from "./felt.js";
 import { state } from "./state.js";
 
+/** @import { Call } from "../../game/operations.js" */
+
 const EDGE_RETRY_MS = 2000;
+/** What a player can call a bet, in the order of `BetView.working`. */
+const CALLS = ["default", "on", "off"];
 
 const edgeFormat = perLanguage((tag) => new Intl.NumberFormat(tag, { minimumFractionDigits: 2 }));
 
@@ -41,12 +45,40 @@ const closeThen = (action) => () => {
  * @param {Combination} combination
  */
 function combinationButton(combination) {
-  const { name, title, rule } = combination;
   const cost = t("table.placeBet", { n: totalStake(combinationStakes(combination, betting.chip)) });
-  const key = `table.combinations.${name}`;
-  const wins = hasText(key) ? t(key) : inEnglish(rule.replace("place ", ""));
-  const texts = [h("b", inEnglish(title)), " ", h("span", cost), " ", h("small", wins)];
+  const title = h("b", inEnglish(combination.title));
+  const texts = [title, " ", h("span", cost), " ", h("small", winningRolls(combination))];
   return h("button", combinationProperties(combination), texts);
+}
+
+/** @param {Combination} combination */
+function winningRolls({ name, rule }) {
+  const key = `table.combinations.${name}`;
+  return hasText(key) ? t(key) : inEnglish(rule.replace("place ", ""));
+}
+
+/**
+ * Open the sheet that explains a combination. Its parts and amounts stay as they were first shown.
+ *
+ * @param {string} name
+ */
+export function openCombinationSheet(name) {
+  const combination = game.combinations.find((each) => each.name === name);
+  if (!combination) return;
+  const stakes = combinationStakes(combination, betting.chip);
+  /** @param {[string, number]} part */
+  const row = ([bet, n]) => {
+    const pays = t("table.pays", { payout: inEnglish(game.areas.get(bet)?.pays ?? "") });
+    return h("li", rowText(t("table.placed", { n, bet: describeBet(game, bet)[0] }), pays));
+  };
+  const place = { onclick: closeThen(() => placeCombination(combination, stakes)) };
+  openSheet(() => [
+    inEnglish(combination.title),
+    h("p.big", winningRolls(combination)),
+    h("p", t("table.combinationExplained")),
+    h("ul.list", stakes.map(row)),
+    primaryButton([t("table.placeBet", { n: totalStake(stakes) })], place),
+  ]);
 }
 
 export function moreBetsSheet() {
@@ -112,7 +144,7 @@ export function openBetSheet(name, wanted = game.displayedBets[name]) {
 function betSheet(name, offer) {
   const area = game.areas.get(name);
   const [title, rule] = describeBet(game, name);
-  if (!area) return [title, h("p", t("table.odds.decided"))];
+  if (!area) return [title, ...movedBetSection(name)];
   const reason = closedReason(game, name);
   const stake = game.displayedBets[name];
   const others = bettors()
@@ -141,6 +173,24 @@ function betSheet(name, offer) {
         h("button.secondary", { onclick: closeThen(() => takeDown(name)) }, t("table.takeDown")),
       !reason && offer > 0 && primaryButton([add], { onclick: closeThen(() => placeBet(name, n)) }),
     ),
+  ];
+}
+
+/** Explain a bet that has moved to a number, and so has no area of its own. @param {string} name */
+function movedBetSection(name) {
+  const stake = game.displayedBets[name];
+  if (!stake) return [h("p", t("table.odds.decided"))];
+  const [word, n] = name.split(" ");
+  const isFree = game.betControls.get(name)?.can_take_down;
+  const onclick = closeThen(() => takeDown(name));
+  return [
+    h(
+      "p",
+      { translate: "yes" },
+      t(word === "come" ? "table.movedCome" : "table.movedDontCome", { n }),
+    ),
+    h("p", t("table.yourBet", { n: stake })),
+    isFree ? h("button.secondary", { onclick }, t("table.takeDown")) : h("p", t("table.betStays")),
   ];
 }
 
@@ -202,21 +252,38 @@ function oddsSection(area, offers) {
 
 export const openMyBets = () => openSheet(myBetsSheet, "my-bets");
 
+/** Return how the viewer has called one of their bets. @param {string} name */
+const callOf = (name) =>
+  CALLS[game.view.players[game.view.me]?.bets.find((bet) => bet.name === name)?.working ?? 0];
+
+/**
+ * Return the label and the call of a bet's button. Only a bet that is off by default can be called
+ * on, so that nobody makes it work on the come-out roll by accident.
+ *
+ * @param {string} call
+ * @param {boolean} isWorking
+ * @returns {[string, Call]}
+ */
+function nextCall(call, isWorking) {
+  if (call === "on") return [t("table.myBets.toDefault"), "default"];
+  if (call === "off") return [t("table.myBets.turnOn"), "default"];
+  return isWorking ? [t("table.myBets.turnOff"), "off"] : [t("table.myBets.turnOn"), "on"];
+}
+
 /** List the viewer's bets with what they can ask a dealer to do, and offer to pass the dice. */
 function myBetsSheet() {
   const disabled = Boolean(blockedReason(game));
   const controls = [...game.betControls.values()].filter(({ name }) => game.displayedBets[name]);
-  /** @param {boolean} isOn */
-  const callAllButton = (isOn) => {
-    const names = controls
-      .filter((control) => control.can_call && control.is_working !== isOn)
-      .map((control) => control.name);
-    return h(
-      "button.secondary",
-      { onclick: closeThen(() => callBets(names, isOn)), disabled: disabled || !names.length },
-      isOn ? t("table.myBets.allOn") : t("table.myBets.allOff"),
-    );
+  const callable = controls.filter((control) => control.can_call);
+  /** @param {string} label @param {Api<"BetControl">[]} chosen @param {Call} call */
+  const callAllButton = (label, chosen, call) => {
+    const names = chosen.map(({ name }) => name);
+    const onclick = closeThen(() => callBets(names, call));
+    return h("button.secondary", { onclick, disabled: disabled || !names.length }, label);
   };
+  /** @param {string} call */
+  const calledAs = (call) => callable.filter(({ name }) => callOf(name) === call);
+  const resting = calledAs("default").filter((control) => !control.is_working);
   /** @param {Api<"BetControl">} control */
   const row = ({ name, can_call: canCall, can_take_down: canTakeDown, is_working: isOn }) => {
     const [bet] = describeBet(game, name);
@@ -226,21 +293,26 @@ function myBetsSheet() {
     const takeDownOnce = singleClick(() => takeDown(name));
     const n = game.displayedBets[name];
     const stake = isOn ? formatChips(n) : t("table.myBets.off", { n });
+    const [label, call] = nextCall(callOf(name), isOn);
     return h(
       "li",
-      rowText(bet, stake),
-      canCall &&
-        button(isOn ? t("table.myBets.turnOff") : t("table.myBets.turnOn"), () =>
-          callBets([name], !isOn),
-        ),
+      rowText(bet, callOf(name) === "on" ? t("table.myBets.alwaysOn", { n }) : stake),
+      canCall && button(label, () => callBets([name], call)),
       canTakeDown && button(t("table.tools.down"), takeDownOnce),
     );
   };
   const pass = closeThen(() => submit([op.passDice()]));
   return [
     t("table.myBets.title"),
-    controls.some((control) => control.can_call) && [
-      h("div.pair", callAllButton(false), callAllButton(true)),
+    callable.length > 0 && [
+      h(
+        "div.pair",
+        callAllButton(t("table.myBets.allOff"), [...calledAs("default"), ...calledAs("on")], "off"),
+        callAllButton(t("table.myBets.allOn"), calledAs("off"), "default"),
+      ),
+      resting.length > 0 && callAllButton(t("table.myBets.allAlwaysOn"), resting, "on"),
+      calledAs("on").length > 0 &&
+        callAllButton(t("table.myBets.allDefault"), calledAs("on"), "default"),
       h("small", t("table.myBets.offExplained")),
     ],
     game.may_pass_dice &&

@@ -2,7 +2,7 @@
 
 import { FIELD_NUMBERS } from "../../game/amounts.js";
 import { blockedReason, closedReason, describeBet, noBetsReason } from "../../game/bets.js";
-import { betting, placeCombination } from "../../game/betting.js";
+import { betting } from "../../game/betting.js";
 import { areaOf, BOX_NUMBERS, lineOddsBet } from "../../game/model.js";
 import { nodeText, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
@@ -369,7 +369,7 @@ const groupSection = (key, buttons, heading = "h2", style = key) =>
 
 /** @param {Combination} combination */
 export const combinationProperties = (combination) => ({
-  onclick: () => placeCombination(combination),
+  "data-combination": combination.name,
   "aria-disabled": combination.closed_reason || noBetsReason(game) ? "true" : null,
 });
 

@@ -4,31 +4,27 @@ import { roomOn, roundStake, TRAY_CHIPS } from "../../game/amounts.js";
 import { closedReason } from "../../game/bets.js";
 import {
   betting,
-  isKnownStake,
   onToolButton,
   placeBet,
+  placeCombination,
   selectChip,
   selectTool,
-  takeDown,
 } from "../../game/betting.js";
-import { areaOf } from "../../game/model.js";
 import { game } from "../../lib/store.js";
 import { t } from "../../texts/catalog.js";
 import { toast } from "../../ui/dialog.js";
 import { $ } from "../../ui/dom.js";
+import { cancelLongPress, ignoreSecondTap, onLongPress } from "../../ui/taps.js";
 import { openBetSheet, openMyBets, openOddsSheet } from "./bet_sheets.js";
 import { onSwipe } from "./rail.js";
 import { state } from "./state.js";
+import { applyTool, combinationNamed } from "./tools.js";
 
-const LONG_PRESS_MS = 480;
 const SWIPE_PX = 60; // Far more than a finger slips during a tap.
 const SWIPE_AREAS = ".may-throw :is(#dice, #primary, #felt:not(.scrolls))"; // As in roll.css.
 
 /** @param {string} name */
 function onBetTap(name) {
-  const selected = betting.tool;
-  if (selected) selectTool(null);
-  if (selected) return applyTool(selected, name);
   // A line bet cannot grow once the point is set, so a tap on it asks for its odds.
   const lineOdds = game.point && game.myBets[name] && { pass: "odds", dont: "lay" }[name];
   if (lineOdds && game.areas.has(lineOdds)) return openOddsSheet([lineOdds]);
@@ -45,7 +41,6 @@ function onBetTap(name) {
  * @param {number} number
  */
 function onLaneTap(number) {
-  if (betting.tool) selectTool(null);
   const odds = [...game.areas.values()].filter(
     (area) => area.number === number && game.myBets[area.flat],
   );
@@ -54,47 +49,24 @@ function onLaneTap(number) {
   return hasMovedBet ? openMyBets() : toast(t("table.odds.emptyLane", { n: number }));
 }
 
-/**
- * Apply a tool to a betting area. If it holds only bets that moved there, list them instead.
- *
- * @param {string} toolName
- * @param {string} name
- */
-function applyTool(toolName, name) {
-  const stakes = game.displayedBets;
-  if (toolName === "explain") return openBetSheet(name);
-  const stake = stakes[name];
-  if (stake && toolName === "down") return takeDown(name);
-  if (stake) {
-    const isAsTapped = isKnownStake(name, stake) && stake <= roomOn(game, name);
-    return isAsTapped || closedReason(game, name) ? placeBet(name, stake) : openBetSheet(name);
-  }
-  return Object.keys(stakes).some((bet) => areaOf(bet, game) === name)
-    ? openMyBets()
-    : toast(t("table.noBetHere"));
-}
-
 /** @type {(event: Event, selector: string) => Found} */
 const closest = ({ target }, selector) =>
   target instanceof Element ? target.closest(selector) : null;
 /** @param {Event} event */
-const targetBet = (event) => closest(event, "[data-bet]")?.dataset.bet;
-/** @param {Event} event */
-const targetLane = (event) => closest(event, "[data-lane]")?.dataset.lane;
+const targetArea = (event) =>
+  closest(event, "[data-bet], [data-lane], [data-combination]")?.dataset;
 const { input } = state;
 
 addEventListener("pointerdown", (event) => {
-  const name = targetBet(event);
   input.isGesture = false;
   // Two fingers zoom.
   input.swipeStart = event.isPrimary && closest(event, SWIPE_AREAS) ? event : null;
-  clearTimeout(input.longPressTimer);
-  if (name) {
-    input.longPressTimer = setTimeout(() => {
-      input.isGesture = true;
-      openBetSheet(name);
-    }, LONG_PRESS_MS);
-  }
+});
+onLongPress((press) => {
+  const area = targetArea(press);
+  if (!area) return;
+  input.isGesture = true;
+  applyTool("explain", area);
 });
 addEventListener("pointermove", ({ clientX, clientY }) => {
   if (!input.swipeStart || input.isGesture) return;
@@ -102,51 +74,45 @@ addEventListener("pointermove", ({ clientX, clientY }) => {
   const distance = Math.hypot(across, clientY - input.swipeStart.clientY);
   if (distance < SWIPE_PX) return;
   input.isGesture = true;
-  clearTimeout(input.longPressTimer);
+  cancelLongPress();
   onSwipe(across / distance);
 });
 function endGesture() {
-  clearTimeout(input.longPressTimer);
   input.swipeStart = null;
   setTimeout(() => (input.isGesture = false), 400);
 }
 for (const type of ["pointerup", "pointercancel", "scroll"])
   addEventListener(type, endGesture, true);
-addEventListener("contextmenu", (event) => targetBet(event) && event.preventDefault());
-/**
- * Ignore the click that ends a gesture. It would place a bet, or hit the sheet that has just opened.
- * Likewise, if the first tap of a double tap opens or closes the sheet, the second hits another button.
- *
- * @param {MouseEvent} event
- */
-function dropStrayClick(event) {
-  const isStray = event.detail > 1 && $("sheet").open !== input.wasSheetOpen;
-  if (!isStray) input.wasSheetOpen = $("sheet").open;
-  if (isStray || input.isGesture) event.stopPropagation();
-}
-addEventListener("click", dropStrayClick, true);
+addEventListener("contextmenu", (event) => targetArea(event) && event.preventDefault());
+// The click that ends a gesture would place a bet, or hit the sheet that has just opened.
+addEventListener("click", (event) => input.isGesture && event.stopPropagation(), true);
 document.addEventListener("click", (event) => {
-  const name = targetBet(event);
-  const lane = targetLane(event);
-  if (lane) onLaneTap(Number(lane));
-  else if (name) onBetTap(name);
+  const [area, { tool }] = [targetArea(event), betting];
+  if (!area) return;
+  if (tool) {
+    selectTool(null);
+    ignoreSecondTap(); // Without the tool, it would bet.
+    applyTool(tool, area);
+  } else if (area.lane) onLaneTap(Number(area.lane));
+  else if (area.bet) onBetTap(area.bet);
+  else placeCombination(combinationNamed(area.combination));
 });
 
-/** @type {Record<string, string>} */
+/** @type {Record<string, import("../../game/betting.js").Tool>} */
 const TOOL_KEYS = { i: "explain", p: "press", Delete: "down" };
 /** @type {Record<string, number[]>} */
 const ARROW_KEYS = { ArrowLeft: [-1, 0], ArrowRight: [1, 0], ArrowUp: [0, -1], ArrowDown: [0, 1] };
 
 document.addEventListener("keydown", (event) => {
   if (event.key === "Escape" && betting.tool) selectTool(null);
-  const name = targetBet(event);
-  if (!(name || targetLane(event)) || event.ctrlKey || event.metaKey || event.altKey) return;
+  const area = targetArea(event);
+  if (!area || event.ctrlKey || event.metaKey || event.altKey) return;
   if (event.key in ARROW_KEYS) {
     nearestBet(/** @type {Element} */ (event.target), ARROW_KEYS[event.key])?.focus();
     event.preventDefault();
   } else if (/^[1-5]$/.test(event.key)) selectChip(TRAY_CHIPS[Number(event.key) - 1]);
   else if (event.key === "u") onToolButton("undo");
-  else if (name && event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], name);
+  else if (event.key in TOOL_KEYS) applyTool(TOOL_KEYS[event.key], area);
 });
 
 /**

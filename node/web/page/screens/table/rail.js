@@ -106,7 +106,10 @@ function toolButtons(inert) {
     const text = t(`table.tools.${name}`);
     const onclick = () => onToolButton(name);
     const isPressed = TOOLS.includes(name) && String(betting.tool === name);
-    return h("button", { id: `tool-${name}`, "aria-pressed": isPressed, inert, onclick }, text);
+    // Undo and Repeat can bet, which a player with a selected tool does not expect.
+    const disabled = !TOOLS.includes(name) && Boolean(betting.tool);
+    const properties = { id: `tool-${name}`, "aria-pressed": isPressed, inert, disabled, onclick };
+    return h("button", properties, text);
   };
   return ["undo", "repeat", ...TOOLS].map(toolButton);
 }

@@ -25,9 +25,6 @@ export const state = {
     isGesture: false, // The current or last touch is a long press or a swipe, and so no tap.
     /** @type {?PointerEvent} */
     swipeStart: null,
-    /** @type {Timer} */
-    longPressTimer: undefined,
-    wasSheetOpen: false,
   },
 
   match: {

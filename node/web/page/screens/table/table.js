@@ -16,6 +16,7 @@ import { announce } from "../../ui/announcer.js";
 import { cue } from "../../ui/cues.js";
 import { openSheet, refreshSheet, toast } from "../../ui/dialog.js";
 import { $, patch } from "../../ui/dom.js";
+import { isLongPress } from "../../ui/taps.js";
 import { moreBetsSheet } from "./bet_sheets.js";
 import { drawBigScreen } from "./big_screen.js";
 import { drawCards } from "./cards.js";
@@ -30,7 +31,13 @@ import "./input.js";
 
 const SECOND_MS = 1000;
 
-onFeedback({ say: toast, announce, stakeChanged: () => cue("bet"), resultsChecked: refreshSheet });
+onFeedback({
+  say: toast,
+  announce,
+  isLongPress,
+  stakeChanged: () => cue("bet"),
+  resultsChecked: refreshSheet,
+});
 
 /** Add the state that only the page has to the game model. Precedes the drawing of any screen. */
 export function updateModel() {
