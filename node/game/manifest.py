@@ -5,7 +5,7 @@ enough to show and to check rolls without the package, but never replaces the pa
 """
 
 import re
-from collections.abc import Hashable, Iterator, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from functools import cache, lru_cache, partial
 from itertools import combinations_with_replacement, product
 from typing import Annotated
@@ -18,7 +18,7 @@ from node.game.one_roll import BetFamily, OneRollRules, Outcomes, PayLine
 from node.game.options import Chips, StakeLimits
 from node.game.params import CHIPS_MAX
 from node.game.parsing import tokenize
-from node.game.rules import Bet, BetKey, GameRules
+from node.game.rules import BetKey, CatalogEntry, GameRules
 
 DICE_MAX = 5
 """Building a manifest tries every roll, and five dice have 7,776."""
@@ -45,7 +45,7 @@ class Outcome(Record, frozen=True):
 class ManifestBet(Record, frozen=True):
     """One bet, whose stakes are multiples of `step`.
 
-    `returns` lists what `step` chips can be worth after one roll from the opening board, apart
+    `returns` lists what the bet in the game's `bet_catalog` can be worth after one roll, apart
     from nothing. Each amount has a little-endian bitmap of the outcomes that lead to it.
     """
 
@@ -96,7 +96,8 @@ def manifest_of(rules: GameRules, version: str) -> Manifest:
     _check_outcomes(outcomes)
     dice = _dice_count(rules)
     kind_numbers = dict.fromkeys(key.kind for key in rules.bet_keys)
-    kinds = tuple(_kind_of(rules, kind) for kind in sorted(kind_numbers))
+    catalog = {key: entry for entry in reversed(rules.bet_catalog()) for key, _ in entry.bets}
+    kinds = tuple(_kind_of(rules, kind, catalog) for kind in sorted(kind_numbers))
     rolls = _outcomes_of_rolls(rules, dice) if dice else b""
     described = Manifest(rules.name, version, encode(rules.options), dice, rolls, outcomes, kinds)
     manifest = decode_manifest(encode(described))
@@ -146,22 +147,24 @@ def _outcomes_of_rolls(rules: GameRules, dice: int) -> bytes:
     return bytes(found[roll] for roll in _rolls_of(dice, is_ordered=is_ordered))
 
 
-def _kind_of(rules: GameRules, kind: int) -> ManifestKind:
+def _kind_of(rules: GameRules, kind: int, catalog: Mapping[BetKey, CatalogEntry]) -> ManifestKind:
     option = rules.limit_option(kind)
     limits = getattr(rules.options, option) if option else StakeLimits(1, CHIPS_MAX)
-    bets = tuple(_bet_of(rules, key) for key in sorted(rules.bet_keys) if key.kind == kind)
+    keys = (key for key in sorted(rules.bet_keys) if key.kind == kind)
+    bets = tuple(_bet_of(rules, key, catalog.get(key)) for key in keys)
     return ManifestKind(kind, rules.kind_names[kind], limits, bets)
 
 
-def _bet_of(rules: GameRules, key: BetKey) -> ManifestBet:
+def _bet_of(rules: GameRules, key: BetKey, entry: CatalogEntry | None) -> ManifestBet:
     if not all(0 <= part <= 255 for part in key):
         raise ManifestError(f"the kind and number of {rules.bet_name(key)!r} must be 0 to 255")
-    board = rules.opening_board()
-    step = rules.exposure(board, key, 0).unit
-    bets, bitmaps = {key: Bet(step, 0, vig=rules.vig(key, step))}, dict[int, int]()
-    for outcome in range(len(rules.outcome_names)) if rules.is_valid(board, bets) else ():
-        rows = rules.settle(board, bets, outcome)
-        if chips := sum(row.returned + row.left for row in rows) if rows else step:
+    if entry is None:  # A bet can only move there.
+        return ManifestBet(rules.bet_name(key), key.number, 1, ())
+    step = rules.exposure(entry.board, key, 0).unit
+    bets, bitmaps = dict(entry.bets), dict[int, int]()
+    for outcome in range(len(rules.outcome_names)):
+        rows = [row for row in rules.settle(entry.board, bets, outcome) if row.before == key]
+        if chips := sum(row.returned + row.left for row in rows) if rows else bets[key].stake:
             bitmaps[chips] = bitmaps.get(chips, 0) | 1 << outcome
     returns = tuple(
         (chips, bitmap.to_bytes((bitmap.bit_length() + 7) // 8, "little"))

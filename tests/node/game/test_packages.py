@@ -14,7 +14,7 @@ from node.control.commands import Play, parse_line
 from node.errors import OperatorError
 from node.game.definition import PACKAGED
 from node.game.dice import draw_outcome
-from node.game.manifest import Outcome, stand_in_for
+from node.game.manifest import Outcome, manifest_of, stand_in_for
 from node.game.params import GameParams, encode_params
 from node.game.registry import (
     GameChoice,
@@ -24,6 +24,7 @@ from node.game.registry import (
     outcome_name,
     package_problems,
     rules_of_table,
+    valid_rules,
     validate_offered_params,
 )
 from node.settings.new_table import TableRequest, parse_form, table_form
@@ -238,3 +239,14 @@ def test_simulator_says_what_is_wrong_with_a_model(tmp_path, source, message):
     write_package(tmp_path, "wheel", source)
     with installed(tmp_path), pytest.raises(OperatorError, match=message):
         reference_class("wheel")
+
+
+def test_game_whose_bets_last_for_several_rolls_has_a_manifest():
+    rules = valid_rules(GameParams())
+    manifest = manifest_of(rules, "1.0")
+    line, *_ = manifest.kinds[0].bets
+    losing = sum(
+        1 << n for n, name in enumerate(rules.outcome_names) if name in {"1-1", "1-2", "6-6"}
+    )
+    assert (line.name, [chips for chips, _ in line.returns]) == ("pass", [1, 2])
+    assert sum(int.from_bytes(bitmap, "little") for _, bitmap in line.returns) == 2**21 - 1 - losing
