@@ -76,25 +76,23 @@ EVERY_AREA_JS = """async ([seed, height]) => {
       .map(([, item]) => item);
   const $ = (id) => document.getElementById(id);
   const buttons = (isInSheet) => {
-    if (isInSheet && $("more")) touch($("more"));
+    const isOpen = $("sheet").open && $("sheet").querySelector(".chip-picker");
+    if (!(isInSheet && isOpen))
+      for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
+    if (isInSheet && !isOpen && $("more")) touch($("more"));
     const selector = isInSheet ? "#sheet[open] .body button" : ":is(#felt, #side, #rail) button";
     return document.querySelectorAll(selector);
   };
-  const count = (isInSheet) => {
-    const found = [...buttons(isInSheet)];
-    $("sheet").close();
-    return found.map((_, index) => [isInSheet, index]);
-  };
+  const count = (isInSheet) => [...buttons(isInSheet)].map((_, index) => [isInSheet, index]);
   const tools = ["long", "", ...($("tool-down") ? ["explain", "down", "press"] : [])];
   const places = [...count(false), ...count(true)];
   const steps = [];
   for (const [tool, place] of shuffled(tools.flatMap((each) => places.map((p) => [each, p])))) {
-    if (tool && tool !== "long") touch($(`tool-${tool}`));
+    if (tool && tool !== "long") touch($(`tool-${tool}`), { place: [0, 0] });
     const button = buttons(place[0])[place[1]];
     const label = button?.textContent;
-    if (button) touch(button, { isLong: tool === "long" });
+    if (button) touch(button, { isLong: tool === "long", place: [0, 0] });
     steps.push({ tool, label, sent: (await settle(height)).map(({ op }) => op) });
-    for (const dialog of document.querySelectorAll("dialog[open]")) dialog.close();
     document.dispatchEvent(new KeyboardEvent("keydown", { key: "Escape" }));
   }
   return steps;
