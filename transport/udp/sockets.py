@@ -18,7 +18,7 @@ BATCH_DATAGRAMS = 64
 RECEIVE_BUFFER_BYTES = 4 << 20
 """Requested kernel receive buffer, for datagrams that arrive while this process is busy.
 
-The kernel may grant less.
+Linux may grant less. macOS may refuse the request, and the socket then keeps its default.
 """
 _READ_BYTES = DATAGRAM_BYTES_MAX + 1 if features.TRUNCATES_DATAGRAMS else 1 << 16
 """Size of the buffer into which one datagram is received.
@@ -55,7 +55,8 @@ class UdpSocket:
         """
         try:
             self._socket.setblocking(False)
-            self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
+            with suppress(OSError):
+                self._socket.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, RECEIVE_BUFFER_BYTES)
             if local is not None:
                 features.share_port(self._socket)
                 if family == socket.AF_INET6:

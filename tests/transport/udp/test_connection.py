@@ -1,5 +1,6 @@
 """UDP links over loopback: handshake, close, address changes and abuse (PROTOCOL 14.1)."""
 
+import errno
 import os
 import random
 import socket
@@ -475,3 +476,19 @@ async def test_stream_takes_no_data_while_it_is_full_or_after_it_has_ended() -> 
 async def test_closed_port_is_reported_as_refused() -> None:
     with pytest.raises(ConnectionRefusedError):
         await udp.connect(free_address())
+
+
+async def test_udp_works_although_the_system_refuses_the_receive_buffer(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    set_option = socket.socket.setsockopt
+
+    def refuse_buffer(self: socket.socket, level: int, option: int, value: int) -> None:
+        if (level, option) == (socket.SOL_SOCKET, socket.SO_RCVBUF):
+            raise OSError(errno.ENOBUFS, "No buffer space available")
+        set_option(self, level, option, value)
+
+    monkeypatch.setattr(socket.socket, "setsockopt", refuse_buffer)
+    async with udp_link() as (link, _, _):
+        await link.send([b"hello"])
+        assert await read(link, 1) == [b"hello"]
