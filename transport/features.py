@@ -8,6 +8,10 @@ import sys
 
 HAS_BLUEZ = sys.platform == "linux"
 """True if the Bluetooth stack is BlueZ, the only one on which a node can accept connections."""
+HAS_CORE_BLUETOOTH = sys.platform == "darwin"
+"""True if the Bluetooth stack is Apple's, which keeps dialing until the dial is withdrawn."""
+HAS_LOCAL_NETWORK_PERMISSION = sys.platform == "darwin"
+"""True if a program needs the user's permission to send to the local network (Apple's TN3179)."""
 HAS_REUSEPORT = sys.platform != "win32"
 """True if several UDP sockets can share a port, with predictable delivery.
 

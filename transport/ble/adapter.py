@@ -41,7 +41,7 @@ from transport.ble.gatt import (
     SLOT_UUID,
     TABLE_INFO_UUID,
 )
-from transport.features import HAS_BLUEZ
+from transport.features import HAS_BLUEZ, HAS_CORE_BLUETOOTH
 
 log = logging.getLogger(__name__)
 TABLE_INFO_BYTES_MAX = 512
@@ -54,6 +54,12 @@ Linux first completes any connection attempt in progress, which can take 20 s.
 """
 CONNECT_TIMEOUT_SECONDS = 20
 """Limit for connecting to a device, discovering its services and reading from it."""
+ATTEMPT_SECONDS = DISCONNECT_TIMEOUT_SECONDS - 1
+"""The timeout of `bleak` on macOS, where a dial consists of several attempts.
+
+`bleak` withdraws an attempt there only at this timeout. If its task is cancelled instead, the
+system connects whenever the device next comes into range.
+"""
 QUERY_SECONDS = 15
 """Time after which a scan for tables stops reading table information from further devices. Each
 read can take until its timeout, so unresponsive devices could otherwise prolong the scan.
@@ -246,13 +252,16 @@ class Bluetooth:
                 raise ConnectionRefusedError("the device is already connected")
             client = BleakClient(
                 discovered.device, lambda _: device.close_connections(), [discovered.service_uuid],
-                timeout=math.inf, winrt={"use_cached_services": False},
+                timeout=ATTEMPT_SECONDS if HAS_CORE_BLUETOOTH else math.inf,
+                winrt={"use_cached_services": False},
             )  # fmt: skip
             # If the peer connects first, BlueZ never completes this call. Cancelling it disconnects
             # the device, so that has to wait until the peer's link has ended.
-            connecting, settled = asyncio.create_task(client.connect()), asyncio.Event()
+            connecting, settled = asyncio.create_task(_dial(client, device)), asyncio.Event()
 
             async def disconnect() -> None:
+                if HAS_CORE_BLUETOOTH and not client.is_connected:
+                    await asyncio.wait([connecting], timeout=ATTEMPT_SECONDS + 0.5)
                 connecting.cancel()
                 await asyncio.gather(connecting, return_exceptions=True)
                 await client.disconnect()
@@ -334,6 +343,17 @@ class Bluetooth:
                 async for connection in accept_receiver:
                     connection.close_after(0)
                 await self._thread.call(server.remove_listener(service_uuid, enqueue))
+
+
+async def _dial(client: BleakClient, device: ConnectedDevice) -> None:
+    """Connect. On macOS, repeat an attempt that has timed out, while `client` uses `device`."""
+    while client in device.users:
+        try:
+            return await client.connect()
+        except TimeoutError:
+            if not HAS_CORE_BLUETOOTH:
+                raise
+    return None
 
 
 async def _read(client: BleakClient, uuid: str) -> tuple[BleakGATTService, bytes]:
