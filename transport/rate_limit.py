@@ -15,8 +15,9 @@ class TokenBucket:
     __slots__ = ("_burst", "_level", "_per_second", "_updated_ms")
 
     def __init__(self, per_second: int, burst: int) -> None:
-        """Create a full bucket."""
-        assert min(per_second, burst) > 0, f"rate {per_second} and burst {burst} must be positive"
+        """Create a full bucket. With a `burst` of 0, every call of `pace` sleeps."""
+        assert per_second > 0, f"the rate {per_second} must be positive"
+        assert burst >= 0, f"the burst {burst} must not be negative"
         self._per_second = per_second
         self._burst = burst * _MILLI
         self._level = self._burst  # in thousandths of a token, so each millisecond adds an integer

@@ -24,9 +24,9 @@ from transport.base import Address, parse_address
 from transport.broker.session import BROKERS_MAX, BrokerUrl, parse_broker_url
 
 PUBLIC_RELAYS = {
-    "wss://broker.emqx.io:8084/mqtt": "EMQ",
     "wss://broker.hivemq.com:8884/mqtt": "HiveMQ",
     "wss://test.mosquitto.org:8081/mqtt": "the Eclipse Mosquitto project",
+    "wss://broker.emqx.io:8084/mqtt": "EMQ",  # It is one of the `SLOW_BROKERS`.
 }
 PUBLIC_STUN_SERVERS = {
     "stun.cloudflare.com:3478": "Cloudflare",
@@ -216,7 +216,9 @@ def choose_internet(
             "",
             os.urandom(SECRET_BYTES),
         )
-    if not (relays := options.relays or known.relays):
+    # A group can have stored the built-in relays in another order.
+    is_built_in = not saved.relays and set(known.relays) == set(PUBLIC_RELAYS)
+    if not (relays := options.relays or (tuple(PUBLIC_RELAYS) if is_built_in else known.relays)):
         raise OperatorError(
             f"{NO_PUBLIC_SERVERS_VARIABLE} turns the built-in relays off: set `relays` in "
             "bitcraps.toml",

@@ -30,6 +30,7 @@ from transport.broker.envelope import (
     Publish,
     Segment,
 )
+from transport.broker.publish_limit import publish_limit
 from transport.broker.session import (
     BrokerError,
     BrokerSession,
@@ -50,10 +51,6 @@ __all__ = ["SECRET_BYTES", "BrokerStatus", "Rendezvous", "broker_label"]
 
 log = logging.getLogger(__name__)
 
-PUBLISHES_PER_SECOND, PUBLISH_BURST = 15, 8
-"""Rate limit for this node's MQTT messages. It allows at most 24 in any second, plus the client's
-test message, because some brokers allow only 25.
-"""
 COALESCE_SECONDS = 0.004
 """Delay before an MQTT message is sent, so that one message carries a broadcast to all peers."""
 PUBLISH_DATA_BYTES_MAX = 32 << 10
@@ -143,6 +140,7 @@ class _Broker:
     index: int
     url: BrokerUrl
     label: bytes
+    limit: TokenBucket
     session: BrokerSession | None = None
     scope: trio.CancelScope = field(default_factory=trio.CancelScope)
     error: BrokerError | None = None
@@ -230,7 +228,10 @@ class Rendezvous:
         """The number of messages published so far, on all brokers together."""
         self.tried = trio.Event()
         """Set once a broker has been connected, or a connection to each has failed."""
-        self._brokers = [_Broker(index, url, broker_label(url)) for index, url in enumerate(urls)]
+        self._brokers = [
+            _Broker(index, url, broker_label(url), publish_limit(url))
+            for index, url in enumerate(urls)
+        ]
         self._cipher = GroupCipher(secret, credentials)
         from transport.broker import mqtt  # Imported here so that the app starts faster.
 
@@ -489,7 +490,6 @@ class Rendezvous:
 
     async def _send(self) -> NoReturn:
         """Publish whenever a stream or the heartbeat is due, and run all timers."""
-        limit = TokenBucket(PUBLISHES_PER_SECOND, PUBLISH_BURST)
         while True:
             now = trio.current_time()
             for broker in self._brokers:
@@ -499,9 +499,9 @@ class Rendezvous:
             for stream in [s for s in self._streams.values() if now >= s.expires_at]:
                 self._remove(stream)
             if (due_at := self._due_at()) <= now:
-                await limit.pace()
                 await trio.sleep(COALESCE_SECONDS)
-                self._publish()
+                for broker in self._publish():
+                    await broker.limit.pace()
                 continue
             timers = [broker.late_at for broker in self._brokers]
             timers += [stream.expires_at for stream in self._streams.values()]
@@ -523,10 +523,10 @@ class Rendezvous:
                     due_at = min(due_at, self._published_at + HEARTBEAT_SECONDS)
         return due_at
 
-    def _publish(self) -> None:
+    def _publish(self) -> list[_Broker]:
         """Publish one MQTT message that carries the next segment of each active stream.
 
-        The message goes only to the brokers that at least one of these streams needs.
+        The message goes only to the brokers that at least one of these streams needs. Return those.
         """
         targets = self._targets()
         streams = [
@@ -536,7 +536,7 @@ class Rendezvous:
             and (stream.is_established or not stream.is_incoming or stream.needs_all_brokers)
         ][:SEGMENTS_MAX]
         if not targets or not streams:
-            return
+            return []
         # Streams with little data go first, and the others share the rest equally.
         streams.sort(key=lambda stream: stream.sendable_bytes)
         is_slow = any(trio.current_time() < broker.slow_until for broker in targets)
@@ -556,7 +556,8 @@ class Rendezvous:
         self._number += 1
         self._published_at = trio.current_time()
         payload = self._cipher.encrypt(os.urandom(NONCE_BYTES), self._number, segments)
-        for broker in targets:
-            if broker in brokers:
-                broker.publish(self._cipher.topic, payload)
-                self.publishes += 1
+        recipients = [broker for broker in targets if broker in brokers]
+        for broker in recipients:
+            broker.publish(self._cipher.topic, payload)
+        self.publishes += len(recipients)
+        return recipients

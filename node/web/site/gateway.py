@@ -33,6 +33,7 @@ from node.web.http.server import (
     HttpRequest,
     Upgrade,
 )
+from transport.broker.publish_limit import publish_limit
 from transport.broker.session import BrokerError, BrokerSession, BrokerUrl, ConnectBroker
 from transport.link import Credentials
 from transport.noise import KEY_BYTES, NoiseError
@@ -62,13 +63,6 @@ The limit is needed because anyone can replay the guest's first message, which t
 """
 LINK_IDS_KEPT = 4_096
 """Number of used link ids that are remembered, so that a replayed handshake opens no link."""
-PUBLISHES_PER_SECOND = 16
-PUBLISHES_BURST = 7
-"""The burst allowance of the rate limit on publishes to one broker.
-
-This burst plus `PUBLISHES_PER_SECOND` is less than 25, because some brokers allow only 25 publishes
-in any second.
-"""
 RECEIVES_PER_SECOND = 1_000
 """The rate at which messages from one broker are read.
 
@@ -386,7 +380,7 @@ class Gateway:
             try:
                 async with self._connect(url) as session, trio.open_nursery() as nursery:
                     await session.subscribe(self._topic)
-                    nursery.start_soon(self._publish, session, publisher)
+                    nursery.start_soon(self._publish, session, publisher, publish_limit(url))
                     with self._budget.ticket():
                         await self._receive(session, publisher, nursery)
             except* BrokerError as errors:
@@ -400,13 +394,14 @@ class Gateway:
             await trio.sleep(RECONNECT_SECONDS[min(failures, len(RECONNECT_SECONDS) - 1)])
             failures += 1
 
-    async def _publish(self, session: BrokerSession, publisher: trio.lowlevel.ParkingLot) -> None:
+    async def _publish(
+        self, session: BrokerSession, publisher: trio.lowlevel.ParkingLot, rate: TokenBucket
+    ) -> None:
         """Publish the guest links' pending data to the broker, at a limited rate.
 
         Seated guests take turns, and all other guests together count as one. Each guest's links
         take turns too.
         """
-        rate = TokenBucket(PUBLISHES_PER_SECOND, PUBLISHES_BURST)
         while True:
             await rate.pace()
             while not (

@@ -64,6 +64,15 @@ def test_only_the_command_line_replaces_the_relays_of_a_group() -> None:
     assert choose_internet(options, NO_OPTIONS, PRIVATE) == replaced
 
 
+def test_group_that_stored_the_slow_built_in_relay_first_gets_it_last() -> None:
+    *others, slow = PUBLIC_RELAYS
+    stored = msgspec.structs.replace(PUBLIC, relays=(slow, *others))
+    assert choose_internet(NO_OPTIONS, NO_OPTIONS, stored) == PUBLIC
+    chosen = InternetOptions(relays=stored.relays)
+    assert choose_internet(chosen, NO_OPTIONS, PUBLIC) == stored
+    assert choose_internet(NO_OPTIONS, chosen, stored) == stored
+
+
 def test_player_who_hides_their_address_cannot_turn_the_relay_off() -> None:
     hidden = msgspec.structs.replace(PRIVATE, relay_only=1)
     with pytest.raises(OperatorError, match="would reveal your IP address"):

@@ -9,7 +9,8 @@ import pytest
 import trio
 from trio.testing import MockClock
 
-from netsim.model.broker import SimulatedBrokers
+from netsim.model.broker import BrokerConditions, SimulatedBrokers
+from node.storage.internet import PUBLIC_RELAYS
 from node.storage.keystore import credentials_of
 from node.web.api.routes import LIVE_PATH
 from node.web.http.budget import Budget
@@ -25,7 +26,7 @@ from node.web.site.gateway import (
     Gateway,
 )
 from tests.node.web.link_client import GROUP_SECRET, NODE, SEATED, TOPIC, UNSEATED, LinkClient
-from transport.broker.session import BrokerSession
+from transport.broker.session import BrokerSession, parse_broker_url
 
 pytestmark = pytest.mark.simulation
 
@@ -36,8 +37,9 @@ LINKS = 24
 class Host:
     """A gateway at one simulated broker. It answers a request with its caller's address."""
 
-    def __init__(self) -> None:
+    def __init__(self, relay: str) -> None:
         self.brokers = SimulatedBrokers(1, random.Random(1))
+        self.brokers.urls = (parse_broker_url(relay),)
         self.requests: list[HttpRequest] = []
         self.work: Callable[[], None] = lambda: None
         self.stack = AsyncExitStack()
@@ -77,8 +79,8 @@ class Host:
 
 
 @asynccontextmanager
-async def running() -> AsyncIterator[Host]:
-    host = Host()
+async def running(relay: str = "wss://relay.invalid") -> AsyncIterator[Host]:
+    host = Host(relay)
     async with trio.open_nursery() as nursery, host.stack:
         nursery.start_soon(host.budget.run)
         nursery.start_soon(host.gateway.run)
@@ -293,3 +295,20 @@ async def test_thousand_links_neither_bloat_the_node_nor_delay_a_seated_guest(
             assert len(host.gateway._links) <= LINKS
         times = host.publish_times()
         assert all(later - earlier > 1 for earlier, later in zip(times, times[24:], strict=False))
+
+
+async def test_six_busy_guests_lose_nothing_at_the_last_built_in_relay(
+    autojump_clock: MockClock,
+) -> None:
+    async with running([*PUBLIC_RELAYS][-1]) as host:
+        host.brokers[0].conditions = BrokerConditions(rate=8)
+        guests = [await host.connect(LinkClient()) for _ in range(6)]
+        for guest in guests:
+            guest.send(FrameKind.LIVE, b"forever")
+        for _ in range(20):
+            with trio.fail_after(1):
+                for guest in guests:
+                    assert await guest.receive()
+        times = host.publish_times()
+        assert min(late - early for early, late in zip(times, times[7:], strict=False)) > 0.999
+        assert host.brokers[0].rate_drops == 0

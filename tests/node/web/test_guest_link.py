@@ -87,6 +87,17 @@ TRANSCRIPT_JS = """async ({ psk, prologue, init_ephemeral: secret, messages }) =
   }
   return [forged, toHex(hash), results.map(toHex)];
 }"""
+BURST_JS = """async () => {
+  await call("table");
+  const [times, send] = [[], WebSocket.prototype.send];
+  WebSocket.prototype.send = function (packet) {
+    if (new Uint8Array(packet)[0] === 0x30) times.push(performance.now()); // PUBLISH
+    send.call(this, packet);
+  };
+  await Promise.all(Array.from({ length: 15 }, () => call("table")));
+  return times;
+}"""
+"""Sends 15 requests at once, and returns the time of each message to the relay."""
 OPEN_SOCKET_JS = "(messages) => openSocket(...messages)"
 HAS_RECEIVED_JS = "(part) => received.some((text) => text.includes(part))"
 
@@ -236,6 +247,32 @@ def test_page_gets_exact_events_and_only_from_the_node_with_the_identity_key(
         phone.evaluate(OPEN_SOCKET_JS, updates)
         phone.wait_for_function("isClosed")
         assert list(map(json.loads, phone.evaluate("received"))) == updates
+
+
+def test_page_publishes_at_most_7_records_in_any_second(phone: Page, authority: Authority) -> None:
+    credentials, budget = credentials_of(Keys(bytes([1]) * 32)), Budget(PARTY_BYTES)
+    is_done = Event()
+
+    async def handle(_: HttpRequest) -> Response:
+        return Response(200, b"{}", JSON)
+
+    async def run(url: str) -> None:
+        brokers = [parse_broker_url(url)]
+        gateway = Gateway(brokers, SECRET, credentials, handle, budget, is_seated=bool)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(budget.run)
+            nursery.start_soon(gateway.run)
+            await trio.to_thread.run_sync(is_done.wait)
+            nursery.cancel_scope.cancel()
+
+    with running_mosquitto(authority) as relay, ThreadPoolExecutor() as pool, ExitStack() as stack:
+        pool.submit(trio.run, run, relay.url)
+        stack.callback(is_done.set)
+        target = [[relay.url], SECRET.hex(), credentials.identity.hex()]
+        phone.evaluate("(args) => void linkTo(...args)", target)
+        times = phone.evaluate(BURST_JS)
+    assert len(times) >= 15
+    assert min(late - early for early, late in zip(times, times[7:], strict=False)) > 990
 
 
 def test_page_refuses_hostile_events_before_they_fill_its_memory(phone: Page) -> None:

@@ -6,7 +6,7 @@ import random
 from collections.abc import AsyncIterator, Callable
 from contextlib import asynccontextmanager, suppress
 from functools import partial
-from itertools import combinations
+from itertools import combinations, pairwise
 
 import pytest
 import trio
@@ -18,6 +18,7 @@ from tests.transport.links import TABLE, accept_any, credentials
 from transport.base import Counters, LinkClosed, LinkFault, LinkRefused
 from transport.broker import rendezvous as limits
 from transport.broker.envelope import CLOSE, OPEN, GroupCipher, Segment
+from transport.broker.publish_limit import SLOW_BROKERS
 from transport.broker.rendezvous import Rendezvous, broker_label
 from transport.broker.session import PAYLOAD_BYTES_MAX, BrokerError, BrokerUrl
 from transport.broker.stream import ANY_BROKER, WINDOW_BYTES
@@ -240,6 +241,28 @@ async def test_busy_link_stays_below_25_publishes_in_every_second(
         await b.expect(frame, 1)
     times = brokers[0].times(0)
     assert min(late - early for early, late in zip(times, times[24:], strict=False)) > 1
+
+
+@pytest.mark.parametrize("slow", [0, 1])
+async def test_slow_broker_gets_7_messages_a_second_and_slows_no_other(
+    brokers: list[Broker],
+    nursery: trio.Nursery,
+    autojump_clock: MockClock,
+    monkeypatch: pytest.MonkeyPatch,
+    slow: int,
+) -> None:
+    monkeypatch.setitem(SLOW_BROKERS, f"broker{slow}.example", SLOW_BROKERS["broker.emqx.io"])
+    a, b = Node(0, brokers, nursery), Node(1, brokers, nursery)
+    link = await a.dial(b, broker_label(BrokerUrl("broker0.example", 0)))
+    frames = [os.urandom(1_000) for _ in range(300)]
+    for frame in frames:
+        await link.send([frame])
+        await trio.sleep(0.01)
+    for frame in frames:
+        await b.expect(frame, 1)
+    times = brokers[slow].times(0)
+    assert min(late - early for early, late in pairwise(times)) >= 1 / 7 - 1e-6
+    assert (len(brokers[0].times(0)) > 40) == (slow == 1)
 
 
 async def test_sender_waits_for_a_peer_that_does_not_read(

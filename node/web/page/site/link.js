@@ -29,6 +29,7 @@ const HANDSHAKE = 0xffff_ffff; // The sequence number of both handshake messages
 const RESPONSE_BYTES_MAX = 16 << 20; // Bounds what a hostile node can make the page decompress.
 const BACKLOG_MAX = 256; // Datagrams that wait for decryption. Further ones are dropped.
 const REQUESTS_MAX = 16; // The node closes a link that has more at once.
+const RECORDS_PER_SECOND = 7; // See transport/broker/publish_limit.py for the slowest relay.
 
 const NEXT_RELAY_MS = 1_000; // The head start of each relay over the next one.
 const CONNECT_TIMEOUT_MS = 8_000;
@@ -151,6 +152,8 @@ class Session {
   #receiving = Promise.resolve();
   #backlog = 0;
   #sent = 0;
+  /** @type {Promise<unknown>[]} Each resolves a second after one of the latest records. */
+  #cooldowns = [];
   #received = 0;
   /** @type {Map<number, OpenRequest>} By id. */
   #requests = new Map();
@@ -314,8 +317,10 @@ class Session {
         sequence,
         concat([kind], uint32(id), content),
       );
+      if (this.#cooldowns.length === RECORDS_PER_SECOND) await this.#cooldowns.shift();
       if (this.#connection.signal.aborted) return;
       this.#publish?.(this.#target.topic, concat(this.#id, uint32(sequence), record));
+      this.#cooldowns.push(sleep(1_000));
     });
   }
 
