@@ -129,7 +129,9 @@ def assemble_page(build: Mapping[str, bytes]) -> WebPage:
     urls = {name: _hashed_name(name, body) for name, body in immutable.items()}
     contents = {
         "files": {name: {"url": urls[name], "bytes": len(immutable[name])} for name in urls},
-        "busy": {PurePosixPath(name).stem: _busy_text(body) for name, body in catalogs.items()},
+        "connecting": {
+            PurePosixPath(name).stem: _connecting_text(body) for name, body in catalogs.items()
+        },
     }
     html = Template(build["index.html"].decode()).substitute(
         build=build_id(),
@@ -158,9 +160,9 @@ def _complete_catalogs(build: Mapping[str, bytes]) -> Iterator[tuple[str, bytes]
             raise OperatorError(f"the catalog {name} is not valid JSON: {error}") from None
 
 
-def _busy_text(catalog: bytes) -> str:
+def _connecting_text(catalog: bytes) -> str:
     messages = read_catalog(catalog)
-    return messages.get("document.busy") or messages["fallback.document.busy"]
+    return messages.get("document.connecting") or messages["fallback.document.connecting"]
 
 
 def _hashed_name(name: str, body: bytes) -> str:

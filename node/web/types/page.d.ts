@@ -9,8 +9,8 @@ declare global {
   /** What node/web/static_files.py tells the loader. */
   interface PageContents {
     files: Record<string, { url: string; bytes: number }>;
-    /** The text "document.busy" in each language. */
-    busy: Record<string, string>;
+    /** The text "document.connecting" in each language. */
+    connecting: Record<string, string>;
   }
 
   /** What the loader, which is built separately, offers to the page. */

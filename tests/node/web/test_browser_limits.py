@@ -127,10 +127,12 @@ def test_reload_revalidates_only_the_html_and_no_state_is_stored(
     network = page.context.new_cdp_session(page)
     urls: dict[str, str] = {}
     responses: dict[str, dict[str, Any]] = {}
-    network.on(
-        "Network.requestWillBeSent",
-        lambda event: urls.update({event["requestId"]: event["request"]["url"]}),
-    )
+
+    def note_request(event: dict[str, Any]) -> None:
+        if event["request"]["method"] != "HEAD":  # That depends on how soon the socket opens.
+            urls[event["requestId"]] = event["request"]["url"]
+
+    network.on("Network.requestWillBeSent", note_request)
     network.on(
         "Network.responseReceivedExtraInfo",
         lambda event: responses.update({event["requestId"]: event}),

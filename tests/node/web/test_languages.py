@@ -212,7 +212,7 @@ def test_switch_tries_again_if_its_download_fails(show: Open, context: BrowserCo
     page = show(HOME)
     page.get_by_role("button", name="Language").click()
     page.get_by_role("button", name="Deutsch").click()
-    expect(page.locator("#sheet .toast")).to_have_text(ENGLISH["document.busy"])
+    expect(page.locator("#sheet .toast")).to_have_text(ENGLISH["document.connecting"])
     context.unroute("**/de.*.json")
     expect_home_in(page, "de")
 

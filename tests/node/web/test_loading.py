@@ -28,7 +28,7 @@ pytestmark = pytest.mark.extended
 REQUESTS_MAX = 8
 VISIT_BYTES_MAX = 180_000
 """The compressed files that one visit downloads, together."""
-BUSY = TRANSLATIONS["de"]["document.busy"]
+CONNECTING = TRANSLATIONS["de"]["document.connecting"]
 PAUSED_AT = "2100-01-01"
 """A clock can be paused only at a time that is still to come."""
 
@@ -56,7 +56,8 @@ def test_first_visit_requests_the_listed_files_and_one_socket(
     urls: list[str] = []
     prefer(context, language)
     page = context.new_page()
-    context.on("request", lambda request: urls.append(request.url))
+    # A HEAD request depends on how soon the socket opens. See test_held_socket.py.
+    context.on("request", lambda request: request.method == "HEAD" or urls.append(request.url))
     page.on("websocket", lambda socket: urls.append(socket.url))
     page.goto(party.guest_url)
     page.locator("#name").wait_for()
@@ -141,7 +142,7 @@ def server() -> Iterator[FaultyServer]:
 
 
 def open_with_fault(context: BrowserContext, server: FaultyServer, fault: str, name: str) -> Page:
-    """Return a German page whose clock is paused, once it says the table is busy."""
+    """Return a German page whose clock is paused, once it says that it is connecting."""
     server.faults = {server.page.urls[name]: fault}
     prefer(context, "de")
     context.clock.pause_at(PAUSED_AT)
@@ -149,8 +150,8 @@ def open_with_fault(context: BrowserContext, server: FaultyServer, fault: str, n
     page.goto(f"http://127.0.0.1:{server.server_port}/")
     wait_until(lambda: server.faults.keys() <= set(server.requests))
     page.clock.fast_forward(5_000)
-    expect(page.locator("#busy[lang=de]")).to_be_visible()
-    assert page.locator("body").inner_text().strip() == BUSY
+    expect(page.locator("#connecting[lang=de]")).to_be_visible()
+    assert page.locator("body").inner_text().strip() == CONNECTING
     return page
 
 
@@ -166,7 +167,7 @@ def open_with_fault(context: BrowserContext, server: FaultyServer, fault: str, n
         ("stalled", "texts/de.json"),
     ],
 )
-def test_page_says_that_the_table_is_busy_and_starts_without_a_reload(
+def test_page_says_that_it_is_connecting_and_starts_without_a_reload(
     context: BrowserContext, server: FaultyServer, fault: str, name: str
 ) -> None:
     page = open_with_fault(context, server, fault, name)
@@ -175,7 +176,7 @@ def test_page_says_that_the_table_is_busy_and_starts_without_a_reload(
     page.clock.fast_forward(15_000)
     page.clock.resume()
     expect(page.locator("html")).to_have_attribute("lang", "de")  # The page's own script sets it.
-    expect(page.locator("#advice")).to_have_text(BUSY)  # This server has no live socket.
+    expect(page.locator("#advice")).to_have_text(CONNECTING)  # This server has no live socket.
     assert page.evaluate("window.isSameDocument")
 
 

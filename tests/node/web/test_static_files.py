@@ -45,8 +45,8 @@ def test_all_that_the_html_loads_is_immutable_and_named_by_its_content() -> None
 
 def test_new_catalog_needs_no_build_and_falls_back_to_english() -> None:
     page = assemble_page({**read_build(), "texts/fr.json": b"{}"})
-    assert b"The table is busy." in page.files[page.urls["texts/fr.json"]]
-    assert page.files["index.html"].count(b"The table is busy.") == 2
+    assert b"it tries again by itself." in page.files[page.urls["texts/fr.json"]]
+    assert page.files["index.html"].count(b"it tries again by itself.") == 2
 
 
 def test_node_serves_no_code_of_the_static_site() -> None:

@@ -8,7 +8,7 @@
 
 import { preferredLanguage, storeLanguage } from "./language.js";
 
-/** A page that has not started after this long says that the table is busy. */
+/** A page that has not started after this long says that it is still trying. */
 const PATIENCE_MS = 5000;
 /** A download ends after this long without a byte. A slow one can take any time. */
 const SILENCE_MS = 15_000;
@@ -17,10 +17,10 @@ const REPEATED_SILENCE_MS = 60_000;
 const [RETRY_MS_MIN, RETRY_MS_MAX] = [1000, 16_000];
 
 /** @type {PageContents} */
-const { files, busy } = JSON.parse(document.body.dataset.contents ?? "");
-const languages = Object.keys(busy);
+const { files, connecting } = JSON.parse(document.body.dataset.contents ?? "");
+const languages = Object.keys(connecting);
 const firstLanguage = preferredLanguage(languages);
-const notice = /** @type {HTMLElement} */ (document.getElementById("busy"));
+const notice = /** @type {HTMLElement} */ (document.getElementById("connecting"));
 /** @type {Map<string, string>} The text of each file that has arrived, by its name. */
 const arrived = new Map();
 
@@ -73,9 +73,9 @@ async function reloadIfUpdated() {
   if (build && build !== document.body.dataset.build) location.reload();
 }
 
-function sayBusy() {
+function showNotice() {
   notice.lang = firstLanguage;
-  notice.textContent ||= busy[firstLanguage];
+  notice.textContent ||= connecting[firstLanguage];
 }
 
 /** Download a file, however many attempts it takes. @param {string} name */
@@ -84,7 +84,7 @@ async function keepDownloading(name) {
     try {
       return await download(name);
     } catch (error) {
-      sayBusy();
+      showNotice();
       // Phones that were turned away together must not come back together.
       await new Promise((resolve) => setTimeout(resolve, (limit * (1 + Math.random())) / 2));
       if (error instanceof WrongAnswer) await reloadIfUpdated().catch(() => {});
@@ -93,7 +93,7 @@ async function keepDownloading(name) {
 }
 
 async function start() {
-  const timer = setTimeout(sayBusy, PATIENCE_MS);
+  const timer = setTimeout(showNotice, PATIENCE_MS);
   const names = ["main.js", "style.css", "worker.js", `texts/${firstLanguage}.json`];
   await Promise.all(names.map(keepDownloading));
   clearTimeout(timer);

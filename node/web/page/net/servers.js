@@ -7,12 +7,14 @@
 
 import { addOn } from "../lib/add_on.js";
 import { errorText } from "../lib/format.js";
+import { sleep } from "../lib/sleep.js";
 import { localStorage } from "../lib/storage.js";
 import { guestInvite, isOutside, isOwner, ownerToken } from "../lib/viewer.js";
 import { GUEST_TIMEOUT_MS, retryDelay } from "./retry.js";
 import { seatPass } from "./seat_pass.js";
 
 const API = "/api/v1/";
+const HELD_SOCKET_MS = 300; // On a LAN, a socket normally opens much sooner.
 /** See node/web/http/proxy.py. Tabs share it, so each request sets it anew. */
 const CREDENTIALS_COOKIE = "__Host-bitcraps";
 const COOKIE_ATTRIBUTES = "Path=/; Secure; SameSite=Strict; Max-Age=60";
@@ -123,11 +125,36 @@ export async function openChannel(url, channel) {
   if (addOn) return addOn.linkTo(url).openChannel(channel);
   const origin = (url || location.origin).replace(/^http/, "ws"); // https becomes wss.
   const socket = new (windowFor(url).WebSocket)(`${origin}${API}live`);
-  socket.onopen = () => channel.onOpen((text) => socket.send(text));
+  let hasOpened = false;
+  socket.onopen = () => {
+    hasOpened = true;
+    channel.onOpen((text) => socket.send(text));
+  };
   socket.onmessage = (event) => channel.onMessage(event.data);
   socket.onerror = channel.onClose;
   socket.onclose = channel.onClose;
   signal.addEventListener("abort", () => socket.close());
+  releaseSocket(url, signal, () => hasOpened);
+}
+
+/**
+ * Send small requests while a socket is connecting. Safari 26 can hold a socket to a LAN address
+ * back until the page's next request (WebKit bug 302823). A slow server gets one at a time.
+ *
+ * @param {string} url
+ * @param {AbortSignal} signal Aborts when the socket closes.
+ * @param {() => boolean} hasOpened
+ */
+async function releaseSocket(url, signal, hasOpened) {
+  for (let waitMs = HELD_SOCKET_MS; ; waitMs *= 3) {
+    await sleep(waitMs);
+    if (hasOpened() || signal.aborted) return;
+    /** @type {RequestInit} */
+    const options = { method: "HEAD", mode: "no-cors", cache: "no-store", signal };
+    await windowFor(url)
+      .fetch(`${url || location.origin}/`, options)
+      .catch(() => {});
+  }
 }
 
 export const hasFallbacks = () => fallbacks.length > 0;

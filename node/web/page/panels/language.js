@@ -33,7 +33,7 @@ async function choose(tag, failures = 0) {
     await useLanguage(tag);
   } catch {
     if (failures === RETRIES_MAX) return toast(t("language.unavailable"));
-    toast(t("document.busy"));
+    toast(t("document.connecting"));
     await retryDelay(failures);
     if (state.wanted === tag) await choose(tag, failures + 1);
     return;
