@@ -150,9 +150,14 @@ def check_paths(peers: Iterable[Mapping[str, Any]]) -> Iterator[DiagnosticResult
 
 
 def _check_guests(address: LocalAddress) -> DiagnosticResult:
-    """Report the address in the QR code that phones scan to join. A VPN address fails the check."""
+    """Report the address in the QR code that phones scan to join, and whether they can use it."""
     if address.is_tunnel:
         message = f"only phones on your VPN can use the address in the QR code, {address.ip}"
+        return DiagnosticResult("guests", False, message, "connect to the guests' Wi-Fi")
+    if address.ip.is_link_local:
+        message = (
+            f"the QR code has the self-assigned address {address.ip}, which phones rarely reach"
+        )
         return DiagnosticResult("guests", False, message, "connect to the guests' Wi-Fi")
     message = f"the QR code for guests leads to {address.ip} on {address.interface}"
     return DiagnosticResult("guests", True, message)
@@ -239,7 +244,11 @@ def _check_mdns() -> DiagnosticResult:
             "tables nor be found without a link",
             "use a link, or quit that program",
         )  # fmt: skip
-    if not mdns.multicast_works():
+    try:
+        has_returned = mdns.multicast_works()
+    except OperatorError as error:
+        return DiagnosticResult("discovery", False, error.terminal_text)
+    if not has_returned:
         return DiagnosticResult(
             "discovery", False,
             "a test message was lost, so a firewall on this computer probably keeps others from "

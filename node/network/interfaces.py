@@ -34,8 +34,16 @@ PORTS = range(20_000, 32_000)
 outgoing connections, so the port is likely to be free when the node restarts.
 """
 PORT_ATTEMPTS = 64
-_TUNNEL_NAME = re.compile(r"u?tun|tap|wg|zt|feth|ham|tailscale|ipsec|zerotier|.*vpn", re.IGNORECASE)
+_TUNNEL_NAME = re.compile(
+    r"u?tun|tap|wg|zt|feth|ham|tailscale|ipsec|zerotier|nordlynx|mullvad|cloudflarewarp|.*vpn",
+    re.IGNORECASE,
+)
 """Matches the names of VPN interfaces. Those that emulate Ethernet lack the point-to-point flag."""
+_TUNNEL_HARDWARE = ("00-FF-", "00-05-9A-3C-7A-", "02-50-41-", "00-09-0F-")
+"""Starts of the hardware addresses of VPN adapters that Windows gives names like "Ethernet 2".
+
+They are those of OpenVPN's TAP driver, Cisco AnyConnect, GlobalProtect and FortiClient.
+"""
 _HOST_ONLY_NAME = re.compile(
     r"docker|br-[0-9a-f]{12}|virbr|vboxnet|vmnet|lx[cd]br|podman|cni"
     r"|vEthernet \((WSL|Default Switch)|VMware|VirtualBox"
@@ -43,6 +51,8 @@ _HOST_ONLY_NAME = re.compile(
 """Bridges to local containers and virtual machines, which no other computer can reach."""
 _EXAMPLE_HOSTS = {socket.AF_INET: "192.0.2.1", socket.AF_INET6: "2001:db8::1"}  # RFC 3849, 5737
 _UNKNOWN_INTERFACE = "the default route"
+_TRANSLATOR = ipaddress.IPv4Network("192.0.0.0/29")
+"""On an IPv6-only network, a computer translates its own IPv4 traffic from here (RFC 7335)."""
 _UNIQUE_LOCAL = ipaddress.IPv6Network("fc00::/7")  # RFC 4193
 _IPV6_LINK_BITS = 64
 """Prefix length of an IPv6 link (RFC 4291). Interfaces report 128 for an address from DHCPv6."""
@@ -195,23 +205,44 @@ def _usable_addresses() -> Iterator[LocalAddress]:
     states = {}
     with suppress(OSError):  # Some sandboxes hide the states but not the addresses.
         states = psutil.net_if_stats()
+    listed = _interfaces()
     interfaces = {
         label: [entry.address for entry in entries if entry.family in _EXAMPLE_HOSTS]
-        for label, entries in _interfaces().items()
+        for label, entries in listed.items()
     }
+    virtual = _virtual_adapters(listed)
     for label, hosts in (interfaces or {_UNKNOWN_INTERFACE: sorted(outbound - {""})}).items():
         name = label.partition(":")[0]  # Linux labels an alias of eth0 as eth0:1.
         flags = ["running"]
         if (state := states.get(name)) is not None and (state.flags or not state.isup):
             flags = state.flags.split(",")  # Windows reports no flags, only `isup`.
         is_tunnel = "pointopoint" in flags or bool(_TUNNEL_NAME.match(name))
+        if state is not None and not state.flags:
+            is_tunnel |= label in virtual
         is_connected = "running" in flags and "loopback" not in flags
         for host in hosts:
             ip = ipaddress.ip_address(host)
-            if ip.is_loopback or (ip.version == 6 and ip.is_link_local):
+            if ip.is_loopback or ip in _TRANSLATOR or (ip.version == 6 and ip.is_link_local):
                 continue
             if host in outbound or (is_connected and not _HOST_ONLY_NAME.match(name)):
                 yield LocalAddress(ip, name, is_tunnel, host in outbound)
+
+
+def _virtual_adapters(interfaces: Mapping[str, Sequence[Any]]) -> set[str]:
+    """Return the interfaces with a VPN's hardware address, or with none although others have one.
+
+    This recognizes a tunnel on Windows, where its user can give it any name.
+    """
+    import psutil
+
+    hardware = {
+        label: entry.address.upper()
+        for label, entries in interfaces.items()
+        for entry in entries
+        if entry.family == psutil.AF_LINK
+    }
+    physical = {label for label in hardware if not hardware[label].startswith(_TUNNEL_HARDWARE)}
+    return interfaces.keys() - physical if hardware else set()
 
 
 def _interfaces() -> Mapping[str, Sequence[Any]]:

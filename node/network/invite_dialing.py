@@ -15,12 +15,14 @@ from node.network.address_book import dialable
 from node.network.broker_links import relay_outage
 from node.network.interfaces import is_neighbor
 from node.network.invite import Invite
+from node.network.mdns import multicast_works
 from node.network.mesh import LocalLinkFactory
 from node.storage.keystore import Keys, credentials_of
 from node.texts import Text, Wording
 from transport.base import Counters, LinkClosed, LinkFault, LinkRefused, PortClosed, parse_address
 from transport.broker.rendezvous import Rendezvous
 from transport.endpoint import dial, dial_first
+from transport.features import HAS_LOCAL_NETWORK_PERMISSION
 from transport.link import NO_CHAIN, Link, open_link
 
 log = logging.getLogger(__name__)
@@ -106,6 +108,9 @@ async def _open_link(
             return await bluetooth(invite.group, NO_CHAIN).dial(invite.host)
     if rendezvous is not None:
         raise OperatorError(relay_outage(rendezvous) or Text("host_silent_relay"))
+    if HAS_LOCAL_NETWORK_PERMISSION and any(map(is_neighbor, failures)):
+        # A dial fails in the same way if the host is absent. This raises if permission is denied.
+        await trio.to_thread.run_sync(multicast_works)
     raise OperatorError(_failure_text(failures, has_bluetooth=bluetooth is not None))
 
 

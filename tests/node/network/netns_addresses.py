@@ -4,6 +4,7 @@ Run `python -m tests.node.network.netns_addresses CHECK DIR` in a new network na
 becomes the laptop. `CHECK` names a function in `CHECKS`. A failed assertion exits with an error.
 """
 
+import errno
 import json
 import os
 import re
@@ -14,15 +15,22 @@ import urllib.error
 import urllib.request
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
+from functools import partial
 from pathlib import Path
 from typing import IO, Any
+from unittest.mock import patch
 
+import pytest
 import trio
 
+from node.errors import OperatorError
+from node.network import invite_dialing
 from node.network.diagnostics import run_diagnostics
 from node.network.interfaces import INTERFACE_ADDRESSES_MAX, announced_addresses
+from node.network.invite import Invite
+from node.network.mdns import browse_tables
 from node.storage.config import Config, DataDir, write_config
-from node.storage.keystore import create_keys
+from node.storage.keystore import Keys, create_keys
 from tests.harness.hangs import TIMEOUT_SECONDS
 from tests.harness.homes import ip, new_namespace, run_in_namespace
 from tests.node.processes import start
@@ -106,7 +114,11 @@ def check_choice(friend: int, _root: Path) -> None:
         internet=(False, "only IPv6"), discovery=found,
     )  # fmt: skip
 
-    ip("addr add 192.168.1.20/24 dev wlan0", "route add default via 192.168.1.1")
+    ip("addr add 192.0.0.2/32 dev wlan0", "route add default dev wlan0")  # As macOS does there.
+    assert_reported(["2a00::20"], guests=(True, "2a00::20"), internet=(False, "only IPv6"))
+    ip("addr del 192.0.0.2/32 dev wlan0")
+
+    ip("addr add 192.168.1.20/24 dev wlan0", "route replace default via 192.168.1.1")
     assert_reported(["192.168.1.20", "2a00::20"], internet=(False, "NAT"))
 
     ip(
@@ -122,8 +134,29 @@ def check_choice(friend: int, _root: Path) -> None:
     ip("addr flush dev wlan0")
     assert_reported(["10.8.0.2"], guests=(False, "only phones on your VPN"))
 
+    ip("addr add 169.254.7.7/16 dev wlan0")  # No DHCP server has answered.
+    assert_reported(["169.254.7.7", "10.8.0.2"], guests=(False, "self-assigned"))
+
     ip(*(f"addr add 10.5.{number}.1/24 dev wlan0" for number in range(20)))
     assert len(announced_addresses(WILDCARD, ())) == INTERFACE_ADDRESSES_MAX
+
+
+def check_permission(friend: int, _root: Path) -> None:
+    """Fail to send as macOS does without the Local Network permission, and read the messages."""
+    connect_wifi(friend, "192.168.1.9/24")
+    ip("addr add 192.168.1.20/24 dev wlan0")
+    setting = "Privacy & Security, then Local Network"
+    invite = Invite(bytes(16), bytes(32), b"", ("192.168.1.9:7000",))
+    join = partial(invite_dialing.dial_inviter, Keys(bytes(32)), invite, None, None)
+    denied = OSError(errno.EHOSTUNREACH, "No route to host")
+    with patch.object(invite_dialing, "HAS_LOCAL_NETWORK_PERMISSION", new=True):
+        with pytest.raises(OperatorError, match="is not responding"):
+            trio.run(join)
+        with patch.object(socket.socket, "sendto", side_effect=denied):
+            assert_reported(["192.168.1.20"], discovery=(False, setting))
+            for action in join, browse_tables:
+                with pytest.raises(OperatorError, match=setting):
+                    trio.run(action)
 
 
 def check_udp_source(friend: int, _root: Path) -> None:
@@ -251,6 +284,7 @@ def check_guest_reach(friend: int, root: Path) -> None:
 
 CHECKS = {
     "choice": check_choice,
+    "permission": check_permission,
     "udp-source": check_udp_source,
     "play": check_play,
     "guest-reach": check_guest_reach,

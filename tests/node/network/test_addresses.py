@@ -14,6 +14,10 @@ def test_invite_and_doctor_are_right_with_a_hotspot_only_ipv6_and_a_vpn(tmp_path
     run_script(SCRIPT, "choice", tmp_path)
 
 
+def test_doctor_search_and_join_name_the_local_network_setting_of_macos(tmp_path: Path) -> None:
+    run_script(SCRIPT, "permission", tmp_path)
+
+
 def test_listener_with_several_addresses_answers_udp_from_the_called_one(tmp_path: Path) -> None:
     run_script(SCRIPT, "udp-source", tmp_path)
 
