@@ -119,6 +119,15 @@ class _Moment:
         """True if the roll has left a point as it was."""
         return self.point not in {0, self.total}
 
+    @property
+    def shooter_hopes_for_point(self) -> bool:
+        """True if the roll has left a point as it was, and its shooter has no bet on the 7."""
+        slot, side_of = self.rolls[-1].shooter, presentation_of(self.view.game).side_of
+        if slot < 0 or not self.is_undecided:
+            return False
+        bets = bets_in_play(self.view.players, self._successors.get(slot, slot))
+        return all(side_of(bet.name) >= 0 for bet in bets)
+
     def about(self, kind: CallKind, slot: int, n: int = 0) -> StickmanCall | None:
         """Return a call that names a player, or None for the slot -1 or a removed player."""
         player = self.view.players[self._successors.get(slot, slot)] if slot >= 0 else None
@@ -166,12 +175,12 @@ def _all_lose(moment: _Moment) -> StickmanCall | None:
 
 
 def _near_target(moment: _Moment) -> StickmanCall | None:
-    is_near = moment.is_undecided and abs(moment.total - moment.point) == 1
+    is_near = moment.shooter_hopes_for_point and abs(moment.total - moment.point) == 1
     return moment.about("nearTarget", moment.rolls[-1].shooter) if is_near else None
 
 
 def _near_seven(moment: _Moment) -> StickmanCall | None:
-    is_near = moment.is_undecided and abs(moment.total - SEVEN) == 1
+    is_near = moment.shooter_hopes_for_point and abs(moment.total - SEVEN) == 1
     return moment.about("nearSeven", moment.rolls[-1].shooter) if is_near else None
 
 

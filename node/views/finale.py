@@ -145,15 +145,20 @@ class Finale:
         """Return True if a player would be first on any of `totals`, alone or with others."""
         return any(self._place(slot, total) == 1 for total in totals)
 
+    def _wins_alone(self, slot: int, total: int) -> bool:
+        net = self._nets[total][slot]
+        return self._place(slot, total) == 1 and self._ascending[total][-2:-1] != [net]
+
     def bet_to_win(self, view: TableView, slot: int) -> BetToWin | None:
         """Return the smallest bet that the table accepts and that can win a player the match.
 
+        A bet that breaks a tie comes first, because one on the other total would give up that tie.
         Of two equal amounts, the one on the 7 is chosen, or else the one that pays more. There is
-        none for a player who has no seat, has no rival, or would be first on a total that ends the
+        none for a player who has no seat, has no rival, or would win alone on a total that ends the
         match. `view` is the one from which this finale was made.
         """
         totals, player = view.match.ending_totals if view.match else (), self._players[slot]
-        if not player.seated or player.removed or self.is_first(slot, totals):
+        if not player.seated or player.removed or any(self._wins_alone(slot, n) for n in totals):
             return None
         found = []
         for total, bet in _winning_bets(self._rules, view.board, totals):
@@ -164,10 +169,11 @@ class Finale:
             stake = sum(each.stake for each in player.bets if (each.kind, each.number) == bet.key)
             amount = bet.least_to_add(stake, total, gap, view.rake_bp)
             if amount and self._has_room(view, player, bet.key, stake, amount):
-                found.append((amount, total != 7, -bet.won(amount, total, 0), bet.name, total))
+                is_behind, won = self._place(slot, total) != 1, bet.won(amount, total, 0)
+                found.append((is_behind, amount, total != 7, -won, bet.name, total))
         if not found:
             return None
-        amount, _, _, name, total = min(found)
+        _, amount, _, _, name, total = min(found)
         return BetToWin(name, amount, total)
 
     def _has_room(

@@ -66,14 +66,15 @@ class CallChecker:
             for bet in player["bets"]:
                 backers[_SIDES.get(bet["name"].split()[0], "")].add(backer)
         on_target, on_seven = backers["Target"], backers["Seven"]
+        hopes_for_point = has_rolled and point and slot not in on_seven
         claims = {
             "comeback": leads and n in _deficits(slot, nets, gains),
             "streak": slot in winners and sum(gain[slot] > 0 for gain in unbeaten) >= n > 1,
             "loneWinner": winners == [slot],
             "allWin": len(winners) == n and not losers,
             "allLose": len(losers) == n and not winners,
-            "nearTarget": has_rolled and point and abs(sum(roll.dice) - point) == 1,
-            "nearSeven": has_rolled and point and sum(roll.dice) in {6, 8} - {point},
+            "nearTarget": hopes_for_point and abs(sum(roll.dice) - point) == 1,
+            "nearSeven": hopes_for_point and sum(roll.dice) in {6, 8} - {point},
             "pair": has_rolled and roll.dice == [n, n],
             "sideWin": point and slot in winners,
             "aloneOnTarget": point and on_target == {slot} and on_seven - {slot},

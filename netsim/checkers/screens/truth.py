@@ -309,7 +309,8 @@ class Truth:
         """Return the smallest bet that makes a player the only winner, by trying every stake."""
         endings = {total: self._finale[total] for total in self._ending_totals}
         is_playing = me >= 0 and self.players[me]["seated"] and not self.players[me]["removed"]
-        if not is_playing or any(_place(me, nets) == 1 for nets in endings.values()):
+        firsts = [nets for nets in endings.values() if _place(me, nets) == 1]
+        if not is_playing or any([*nets.values()].count(nets[me]) == 1 for nets in firsts):
             return None
         found = []
         for (total, nets), card in product(endings.items(), self._cards):
@@ -322,10 +323,11 @@ class Truth:
             enough = (n for n, gains in stakes if gains.get(total, 0) - won > max(gap, 0))
             stake = next((n for n in enough if n > old.stake), 0)
             if stake and self._is_accepted(me, old, stake):
-                found.append((stake - old.stake, total != 7, card.kind == FIELD, card, total))
+                amount, is_behind = stake - old.stake, _place(me, nets) != 1
+                found.append((is_behind, amount, total != 7, card.kind == FIELD, card, total))
         if not found:
             return None
-        amount, _, _, card, total = min(found)
+        _, amount, _, _, card, total = min(found)
         name = self.record.bet_name(card.kind, card.number)
         return {"name": name, "amount": amount, "total": total}
 

@@ -29,10 +29,10 @@ class OwnStrategy:
     def __call__(self, view: TableView) -> tuple[Move, ...]:
         """Return the moves before the next roll."""
         if view.match and (finale := finale_of(view.current_rules(self._rules), view)):
-            if bet := finale.bet_to_win(view, view.me):
-                return (f"{bet.name} {bet.amount}",)
             if finale.is_first(view.me, view.match.ending_totals):
                 return ()
+            if bet := finale.bet_to_win(view, view.me):
+                return (f"{bet.name} {bet.amount}",)
         return tuple(self._strategy(self._turn(view)))
 
     def _turn(self, view: TableView) -> Turn:

@@ -121,7 +121,7 @@ class PageState(msgspec.Struct, frozen=True, kw_only=True):
         needs: In a match, what each total from 2 to 12 wins for up to 16 leaders, by slot.
         finale: Who would win on each total with which the next roll would end the match.
         places: Before such a roll, the viewer's place after each total from 2 to 12, or 0 for none.
-        bet_to_win: If no total in `finale` puts the viewer first, the smallest bet that would.
+        bet_to_win: If the viewer wins alone on no total in `finale`, a bet that changes that.
         bet_controls: For each of the viewer's bets, whether it can be taken down or called off.
         may_pass_dice: True if the viewer is the shooter and may pass the dice now.
         has_shooter_bet: True if the viewer's bets would allow them to roll.

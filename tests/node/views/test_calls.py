@@ -83,6 +83,15 @@ def test_same_dice_never_get_the_same_kind_twice_in_a_row() -> None:
     assert kinds == ["nearTarget", "question", "nextShooter", "open", "question"]
 
 
+@pytest.mark.parametrize(("dice", "kind"), [("13 23", "nearTarget"), ("13 35", "nearSeven")])
+def test_near_miss_is_not_said_of_a_shooter_who_has_bet_on_the_7(dice: str, kind: CallKind) -> None:
+    for bets in "pass dont pass", "pass pass+dont pass":
+        call = call_of(after(dice, 4, bets=bets))
+        assert call
+        assert not call.kind.startswith("near")
+    assert call_of(after(dice, 4, bets="dont pass dont")) == StickmanCall(kind, "Ben")
+
+
 def test_loss_ends_a_streak() -> None:
     won = {1: (10,), 2: (10,), 3: (-10,), 5: (10,)}
     assert call_of(after("34 13 14 45 46", 4, won)) == StickmanCall("sideWin", "Anna")

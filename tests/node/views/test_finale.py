@@ -147,13 +147,16 @@ def offer_in(view: TableView) -> BetToWin | None:
 @pytest.mark.parametrize(
     ("gap", "bets", "offer"),
     [
-        (0, (), None),  # A shared first place.
+        (0, (), BetToWin("buy 6", 100, 6)),  # A shared first place.
+        (-1, (), None),
         (1, (), BetToWin("buy 6", 100, 6)),
         (239, (), BetToWin("buy 6", 200, 6)),
         (240, (), BetToWin("buy 6", 205, 6)),  # 200 would only tie.
         (359, (), BetToWin("buy 6", 300, 6)),
         (360, (), None),
         (119, [(CrapsBet.BUY, 6, 100)], None),  # First on 6.
+        (120, [(CrapsBet.BUY, 6, 100)], BetToWin("buy 6", 5, 6)),  # Tied on 6.
+        (100, [(CrapsBet.LAY, 6, 120)], BetToWin("lay 6", 6, 7)),
         (121, [(CrapsBet.BUY, 6, 100)], BetToWin("buy 6", 5, 6)),
         (101, [(CrapsBet.LAY, 6, 120)], BetToWin("lay 6", 6, 7)),
         (120, [(CrapsBet.FIELD, 0, 100)], BetToWin("buy 6", 185, 6)),
@@ -163,6 +166,16 @@ def test_bet_to_win_is_the_least_that_beats_the_leader(
     gap: int, bets: list[tuple[CrapsBet, int, int]], offer: BetToWin | None
 ) -> None:
     assert offer_in(behind_by(gap, *bets)) == offer
+
+
+def test_bet_to_win_breaks_a_tie_although_the_other_total_is_cheaper() -> None:
+    view = behind_by(0)
+    leader = view.players[0]
+    on_target = replace(leader, net=-120, bets=behind_by(0, (CrapsBet.BUY, 6, 100)).own.bets)
+    rivals = on_target, view.own, replace(leader, name="P2", net=-1)
+    assert offer_in(replace(view, players=rivals)) is None  # Alone on 7.
+    rivals = replace(on_target, net=-110), view.own, replace(leader, name="P2")
+    assert offer_in(replace(view, players=rivals)) == BetToWin("lay 6", 102, 7)
 
 
 def test_bet_to_win_makes_up_for_the_rake() -> None:
