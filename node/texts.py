@@ -15,8 +15,10 @@ import msgspec
 NAMES_LISTED_MAX = 16
 NAMES_OF_A_CROWD = 3
 _CATALOG = resources.files("node") / "web/texts/en.json"
-_ENGLISH: Mapping[str, str] = json.loads(_CATALOG.read_bytes())["node"]
+_SECTIONS = json.loads(_CATALOG.read_bytes())
 """Read at import, because pure code formats messages too, and must do no I/O."""
+_ENGLISH: Mapping[str, str] = _SECTIONS["node"]
+_ABOUT_YOU: Mapping[str, str] = _SECTIONS["aboutYou"]
 _PLACEHOLDER = re.compile(r"\{\{(\w+)\}\}")
 _FIRST_WORD = re.compile(r"^(?!Bluetooth)[A-Z][a-z]*\b")
 """Matches a word that has a capital only because it starts the sentence."""
@@ -43,6 +45,12 @@ class Text(msgspec.Struct, frozen=True):
     def __str__(self) -> str:
         """Return the English text. Raises `KeyError` for an unknown code or a missing value."""
         return _fill(_message_of(self), self)
+
+    def said_to(self, reader: str) -> str:
+        """Return the English text, with "you" if it is about the player named `reader`."""
+        subject = self.values.get("name", self.values.get("names"))
+        is_about_reader = self.code in _ABOUT_YOU and subject in (reader, (reader,))
+        return _fill(_ABOUT_YOU[self.code], self) if is_about_reader else str(self)
 
 
 TextValue: TypeAlias = str | int | Text | tuple[str | Text, ...]

@@ -84,8 +84,9 @@ class LobbyConsole:
         if len(agreement.computers) < lobby.seats == MEMBERS_MAX:
             people = f"In the lobby: {names}."
         rules = f"Rules of {lobby.table}: {describe_params(params, valid_rules(params))}."
-        is_asked = not self._node.options.confirms
-        notes = map(str, agreement.notes) if is_asked else ()
+        is_asked, group = not self._node.options.confirms, self._node.group
+        reader = group.player.config.nickname if group else ""
+        notes = [note.said_to(reader) for note in agreement.notes] if is_asked else []
         return [
             [] if lobby.invite else [rules],
             [people, *notes, lobby_advice(lobby, self._how_to_start, is_asked=is_asked)],

@@ -324,7 +324,7 @@ def _parse_next_game(words: Sequence[str], view: TableView) -> NextGame | Refuse
     harmless_offer = "" if view.next_game.offer_ends_game else view.next_game.offer
     match words:
         case ["continue"] if view.next_game.is_roll_held and view.offer is None:
-            return Refused(next_game_text(view.next_game))
+            return Refused(next_game_text(view.next_game, view.own.name))
         case ["continue"]:
             return NextGame(offer=harmless_offer, shown=shown, without=without)
         case ["accept"] if not view.next_game.offer and view.offer is None:

@@ -142,9 +142,8 @@ def table_notices(view: TableView) -> list[str]:
     texts = []
     if len(view.voters) == 1 and len(view.players) > 1:
         (house,) = view.voters
-        texts.append(
-            f"{house} is the house: that computer alone makes the dice and could fix them."
-        )
+        who = "You're the house: your" if house == view.own.name else f"{house} is the house: that"
+        texts.append(f"{who} computer alone makes the dice and could fix them.")
     if view.locked:
         texts.append("The table is locked: nobody can join until a voting player types `unlock`.")
     if match := view.match:

@@ -23,7 +23,7 @@ from node.terminal.status_text import (
     waiting_changes,
     waiting_text,
 )
-from node.texts import join_names, some_names
+from node.texts import Text, join_names, some_names
 from node.views.columns import isolate_names, max_width, pad, text_width, wrap
 from node.views.crowd import RAIL_PLAYERS, Ranking
 from node.views.diagnosis import pause_text
@@ -126,7 +126,9 @@ def member_notices(view: TableView) -> list[str]:
         ([p.name for slot, p in enumerate(view.players) if p.removed and slot not in replaced],
          ("was removed", "were removed")),
     ):  # fmt: skip
-        if names:
+        if names == [view.own.name]:
+            texts.append(f"You {predicates[1]}.")
+        elif names:
             texts.append(f"{some_names(names)} {predicates[len(names) > 1]}.")
     return [*texts, *member_warnings(view), *member_questions(view), *table_notices(view)]
 
@@ -165,17 +167,18 @@ def turn_text(view: TableView) -> str:
     if view.me < 0:
         return "You're not at the table yet: your node is catching up."
     if view.own.removed:
-        return "The other players have removed you from the table."
+        return "You have been removed from the table."
     if removers := view.next_game.removed_by:
         return removed_text(removers)
     if view.ended:
-        return MATCH_OVER if view.match and view.match.is_over else GAME_OVER
+        advice = MATCH_OVER if view.match and view.match.is_over else GAME_OVER
+        return f"{advice} {Text('next_game_unlocked')}" if view.locked else advice
     if view.quorum_shortfall and (view.offer or view.next_game.is_over):
         return "Play at this table has stopped."
     if view.quorum_shortfall:
         return waiting_text(view.quorum_shortfall, view.offline, view.elsewhere)
     if view.paused and (view.betting or view.session < 0):
-        return as_sentence(pause_text(view.paused_by))
+        return as_sentence(pause_text("you" if view.paused_by == view.own.name else view.paused_by))
     if view.early_roll is not None and view.early_roll.outcome_name:
         return f"No more bets: the roll is {view.early_roll.outcome_name}."
     if view.early_roll is not None:
@@ -436,10 +439,13 @@ def _membership_changes(before: TableView, after: TableView) -> list[str]:
         if new.cheated and not old.cheated:
             texts.append(f"{conviction_text(new.name, new.offence, votes=True)}.")
         if new.removed and not old.removed and slot not in replaced:
-            texts.append(f"{new.name} was removed from the table.")
+            who = "You were" if slot == after.me else f"{new.name} was"
+            texts.append(f"{who} removed from the table.")
     if after.epoch != before.epoch and not after.ended:
         vote = "votes" if len(after.voters) == 1 else "vote"
-        texts.append(f"From now on {join_names(after.voters)} {vote}.")
+        voters = f"{join_names(after.voters)} {vote}"
+        is_alone = [*after.voters] == [after.own.name]
+        texts.append(f"From now on {'only you vote' if is_alone else voters}.")
     if after.hall and not before.hall:
         texts.append("The table is now a hall, and seats more phones.")
     if before.locked and not after.locked:

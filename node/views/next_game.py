@@ -189,13 +189,13 @@ def start_without_text(names: Sequence[str]) -> str:
     return "To leave one of them out, type `start without NAME`."
 
 
-def next_game_text(view: NextGameView) -> str:
-    """Return the text that tells a player how to get to the next game.
+def next_game_text(view: NextGameView, reader: str) -> str:
+    """Return the text that tells the player named `reader` how to get to the next game.
 
     Depending on `view`, it suggests the command `continue`, shows what other players propose, or
     lists those who have yet to agree.
     """
-    notes = "".join(f"{note} " for note in (*view.consequences, *view.notes))
+    notes = "".join(f"{note.said_to(reader)} " for note in (*view.consequences, *view.notes))
     if view.lacks_game or (view.is_roll_held and not view.offer):
         return f"{notes}{_WAIT_OR_END}"
     command = "accept" if view.terms else "continue"  # A script's `continue` takes no new terms.

@@ -190,7 +190,7 @@ async def test_last_player_continues_after_a_removal_and_two_simultaneous_depart
         await computers.nodes[name].wait()
     await computers.view("carla", lambda view: view.next_game.dealers == ("carla",))
     answer = await computers.type("carla", "continue")
-    assert answer.startswith("The game continues at a new table. carla is the house")
+    assert answer.startswith("The game continues at a new table. You're the house")
 
 
 async def test_node_of_a_removed_player_exits_and_may_join_the_next_game_once_let_back(
@@ -204,7 +204,7 @@ async def test_node_of_a_removed_player_exits_and_may_join_the_next_game_once_le
     assert "nobody in this group is named 'zoe'" in refusal
     assert "ben was removed from the table" in await computers.type("anna", "remove ben")
     await ben.wait()
-    assert "the other players have removed you from 'friday'" in ben.errors
+    assert "you have been removed from 'friday'" in ben.errors
 
     await computers.stop("anna")
     host = computers.start("anna", "host", "--name", "friday", "--new-game", "--seats", "2")

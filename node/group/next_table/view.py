@@ -93,7 +93,8 @@ def _with_advice(now: Situation, view: NextGameView) -> NextGameView:
     if not (is_asked or has_left or (is_due and is_waiting)):
         return view
     is_suggested = is_asked or (is_due and not (table.is_paused or view.is_minority))
-    return replace(view, text=next_game_text(view), is_suggested=is_suggested)
+    text = next_game_text(view, now.facts.own.member.nickname)
+    return replace(view, text=text, is_suggested=is_suggested)
 
 
 def _with_move(now: Situation, view: NextGameView) -> NextGameView:

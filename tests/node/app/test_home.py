@@ -12,6 +12,7 @@ from playwright.sync_api import Browser, Page, expect
 from node.results.result_store import ResultStore, Source
 from node.storage.config import DataDir
 from node.storage.keystore import Keys, load_keys
+from node.texts import Text
 from node.views.lobby import GroupPlace
 from node.web.state.app_state import AppState, EarlierGame, HomeGroup
 from tests.english import english
@@ -76,6 +77,34 @@ def test_home_explains_a_missing_name_and_an_invalid_link(home: Page) -> None:
     expect_alert(home, "invite")
     expect(home.get_by_label("Invite link")).to_have_value("https://example.org/")
     assert_accessible(home)
+
+
+def test_refusal_appears_where_the_player_has_asked_to_join(show: Open) -> None:
+    state = AppState(stage="home", has_home=True, nickname="Ben", log_file="/logs/app.log")
+    page = show(state)
+    page.evaluate("""() => { window.fetch = async () => Response.json({ stage: "joining" }); }""")
+    page.get_by_label("Invite link").fill("link")
+    press(page, "Join")
+    send_event(page, "app", replace(state, error=Text("join_declined", {"name": "Anna"})))
+    expect(page.locator("form.paste + .error")).to_contain_text("Anna declined your request")
+    expect(page.locator(".cloth .error")).to_be_empty()
+    expect(page.locator("#home")).not_to_contain_text("app.log")
+
+
+def test_formats_are_described_with_the_rules_that_the_host_has_entered(home: Page) -> None:
+    home.get_by_label("Your name").fill("Anna")
+    press(home, "New table")
+    match = home.locator("label", has=home.get_by_role("radio", name="Match"))
+    expect(match).to_contain_text("Five hands")
+    home.get_by_text("More", exact=True).click()
+    for hands, summary in ("2", "2 hands, rising stakes"), ("1", "1 hand"):
+        home.locator("#rule-hands").fill(hands)
+        expect(match.locator("small")).to_have_text(summary)
+    home.get_by_role("radio", name="Friendly").check()
+    home.get_by_text("Advanced rules").click()
+    home.get_by_label("Max odds").fill("2x")
+    expect(home.get_by_role("radio", name="Friendly With your own rules")).to_be_checked()
+    expect(match).to_contain_text("Five hands")
 
 
 def test_refused_form_names_the_value_and_keeps_the_entries(home: Page, app: App) -> None:

@@ -264,7 +264,7 @@ def test_players_found_a_table_at_their_terminals_and_one_is_left_out_admitted_a
     anna.type("let back ben")
     anna.read_until("ben may ask to join again")
     ben.type("continue")
-    assert "waiting to vote" not in ben.read_until("ben is the house")
+    assert "waiting to vote" not in ben.read_until("You're the house")
 
 
 @pytest.mark.process

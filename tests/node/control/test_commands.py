@@ -505,7 +505,7 @@ def test_player_in_a_dispute_is_told_a_command_that_leaves_the_other_out(has_agr
         offer="terms", shown="screen", supporters=("anna",), disputed=("anna",),
         notes=(Text("note_removed_you", {"by": "anna"}),), has_agreed=has_agreed,
     )  # fmt: skip
-    (line,) = CODE_SPAN.findall(next_game_text(next_game))
+    (line,) = CODE_SPAN.findall(next_game_text(next_game, "anna"))
     command = parse_line(line, replace(TABLE, next_game=next_game), RULES)
     assert isinstance(command, NextGame)
     assert (command.shown, command.without) == ("screen", ("anna",))

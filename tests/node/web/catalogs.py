@@ -6,7 +6,7 @@ from pathlib import Path
 import node
 from node.web.catalogs import read_catalog
 
-PLACEHOLDER = re.compile(r"\{\{(\w+)\}\}")
+PLACEHOLDER = re.compile(r"\{\{(\w+)(?:, (?:dative|accusative))?\}\}")
 CATALOGS = Path(node.__file__).parent / "web/texts"
 TRANSLATIONS = {path.stem: read_catalog(path.read_bytes()) for path in CATALOGS.glob("*.json")}
 ENGLISH = TRANSLATIONS.pop("en")

@@ -54,7 +54,7 @@ def test_page_works_and_warns_when_site_data_is_blocked(
         run_checked("play", "--data", tmp_path / "anna", "-c", "restore Bo")
         expect(page.locator("#players .me")).to_contain_text("You")
         page.goto(party.host)
-        expect(page.locator(".trust")).to_contain_text("Anna is the house")
+        expect(page.locator(".trust")).to_contain_text("You’re the house")
 
 
 def test_page_without_javascript_says_what_to_do(browser: Browser, party: Party) -> None:

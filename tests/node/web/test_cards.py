@@ -180,7 +180,7 @@ def test_each_result_has_a_meaning_in_place_of_the_casinos_call(show: Open) -> N
     for view, headline, result in (
         (TARGET, "8: the target is still 6", "You lost 40. Ben slips just past the 7!"),
         (OPENING, "7 came first", "You lost 120."),
-        (match({}, 0, "12", {"dont": 40}), "3 at once: Ben loses the roll", "You won 40."),
+        (match({}, 0, "12", {"dont": 40}), "3 at once: Ben’s roll loses", "You won 40."),
         (
             match({}, 0, "24 33", {"dont": -40}),
             "6 came first",
@@ -188,7 +188,7 @@ def test_each_result_has_a_meaning_in_place_of_the_casinos_call(show: Open) -> N
         ),
         (
             match({}, 0, "66", {"dont": 0}),
-            "12 at once: Ben loses the roll",
+            "12 at once: Ben’s roll loses",
             "Bet returned. A bet against ties on 12.",
         ),
     ):
@@ -282,18 +282,18 @@ def test_invite_and_the_house_notice_move_into_players_with_the_first_bet(show: 
     anna, *others = OPENING.players
     alone = replace(OPENING, validator_slots=(0,))
     page = show(replace(alone, players=(replace(anna, is_ranked=False), *others)), RULES)
-    expect(page.locator("#bar")).to_contain_text(re.compile("Invite.*is the house"))
+    expect(page.locator("#bar")).to_contain_text(re.compile("Invite.*You’re the house"))
     send(page, replace(TARGET, validator_slots=(0,)), RULES)
     expect(page.locator("#bar")).to_have_text("Hand 3 of 5")
     page.locator("#open-players").click()
-    expect(page.locator("#sheet")).to_contain_text(re.compile("is the house.*Invite"))
+    expect(page.locator("#sheet")).to_contain_text(re.compile("You’re the house.*Invite"))
 
 
 def test_player_who_paused_resumes_without_a_notice_over_the_headline(show: Open) -> None:
     anna, *others = TARGET.players
     players = replace(anna, votes=True), *others
     page = show(replace(TARGET, players=players, paused=True, paused_by="Anna"), RULES)
-    expect(page.locator("#headline")).to_have_text("Anna paused the game.")
+    expect(page.locator("#headline")).to_have_text("You paused the game.")
     expect(page.locator("#overlay")).to_be_empty()
     page.get_by_role("button", name="Resume").click()
     ((_, (operation,)),) = page.wait_for_function("posted.length && posted").json_value()

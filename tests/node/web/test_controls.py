@@ -136,7 +136,7 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     press(anna, "Leave")
     shows(anna, "Leaving does not end the game")
     confirm(anna, "Leave")
-    shows(ben, "Ben would be the house")
+    shows(ben, "You would be the house")
 
 
 def test_others_agree_to_a_removal_at_a_table_of_three_with_one_click(

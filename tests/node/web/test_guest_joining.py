@@ -98,7 +98,7 @@ def test_removed_phone_does_not_come_back_through_the_qr_code(
     phone = ask_for_seat(visit(link), "Gina")
     expect(phone.locator("#players .me")).to_contain_text("You")
     run_checked("play", *data, "-c", "remove Gina")
-    shows(phone, "The other players have removed you.")
+    shows(phone, "You have been removed.")
     run_checked("play", *data, "-c", "end game")
     run_checked("play", *data, "-c", "new game")
     expect(ask_for_seat(phone, "Gina").get_by_role("alert")).to_contain_text("has removed you")

@@ -205,9 +205,10 @@ def test_three_browsers_on_one_node_play_and_verify_their_rolls(
     for _ in range(2):
         play_one_roll(party.host, *everybody.values())
     # Each browser has verified the dice and its payout against the signatures.
-    for page in everybody.values():
+    for name, page in everybody.items():
         expect(page.locator("#history li")).to_have_count(2)
-        expect(page.locator("#history li").last).to_have_attribute("title", ROLLED_BY_ANNA)
+        title = "Rolled by your computer" if name == "Anna" else ROLLED_BY_ANNA
+        expect(page.locator("#history li").last).to_have_attribute("title", title)
     guests["Ben"].locator(".trust").click()
     expect(guests["Ben"].locator("#sheet")).to_contain_text("Anna is the house here.")
     for warning in ("Anna could choose the dice", "could change it to bet your chips"):

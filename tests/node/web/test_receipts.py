@@ -104,7 +104,7 @@ def assert_failed_verify_raises_a_lasting_warning(page: Page) -> None:
     expect(page.locator("#history li")).to_have_count(2)
     page.route("**/rolls/1?*", swap_secrets)
     page.locator("#history li").first.click()
-    expect(page.locator(".trust")).to_contain_text("is the house here")
+    expect(page.locator(".trust")).to_contain_text("the house here")
     page.get_by_role("button", name="Verify this roll").click()
     expect(page.locator(".verify-result")).to_contain_text("not the roll that the table signed")
     expect(page.locator(".trust")).to_contain_text("Verification failed")

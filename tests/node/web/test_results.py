@@ -208,7 +208,7 @@ def test_summary_names_the_best_player_and_never_the_bank(
     [
         (1_010, "The lead depends on the unsettled roll.Your result is at least"),
         (495, "The lead depends on the unsettled roll.Your result is at least"),
-        (494, "Anna is ahead.You are 1st of 2"),
+        (494, "You’re ahead.You are 1st of 2"),
     ],
 )
 def test_summary_names_no_leader_or_place_that_chips_on_hold_could_change(

@@ -11,7 +11,6 @@ from consensus.beacon.block_items import recompute_seed
 from node.game.craps.rules import load_rules
 from node.game.rules import derive_roll
 from tests.node.web.conftest import (
-    ROLLED_BY_ANNA,
     UNTIMED,
     Visit,
     single_node_table,
@@ -49,18 +48,18 @@ def test_player_bets_rolls_and_verifies_the_roll(page: Page) -> None:
     primary.click()
     expect(dice).to_have_count(rolls + 1)
     # The page itself has verified the dice and its payout against the signatures.
-    expect(dice.last).to_have_attribute("title", ROLLED_BY_ANNA)
+    expect(dice.last).to_have_attribute("title", "Rolled by your computer")
     expect(page.locator("#history .verified")).to_have_count(0)  # Anna could have chosen them.
 
     page.locator(".trust").click()
-    expect(page.locator("#sheet")).to_contain_text("Anna is the house here.")
+    expect(page.locator("#sheet")).to_contain_text("You’re the house here.")
     page.get_by_role("button", name="Verify this roll").click()
     expect(page.locator(".verify-result")).to_contain_text("the house made it")
 
 
 def test_owner_page_says_to_restart_when_server_stays_unreachable(page: Page) -> None:
     sit(page)
-    expect(page.locator(".trust")).to_contain_text("Anna is the house here")
+    expect(page.locator(".trust")).to_contain_text("You’re the house here")
     page.clock.install()
     page.reload()
     page.locator("#primary").wait_for()

@@ -1,4 +1,4 @@
-"""A match addresses the viewer in every language, and names them on everybody else's screen."""
+"""The page addresses the viewer in every language, and names them on everybody else's screen."""
 
 from collections.abc import Iterator
 
@@ -6,11 +6,23 @@ import pytest
 from msgspec.structs import replace
 from playwright.sync_api import BrowserContext, expect
 
+from node.views.next_game import NextGameView
 from node.views.table import TableView
+from node.web.state.feed import game_page_state
+from tests.node import view_fixtures
 from tests.node.web.catalogs import ENGLISH, PLACEHOLDER, TRANSLATIONS
 from tests.node.web.languages import prefer, text_problems
-from tests.node.web.staged_matches import FINALE, OPENING, RULES, SHORTEST, TARGET, match
-from tests.node.web.staged_tables import Open, player, send, show
+from tests.node.web.staged_matches import (
+    ENDING,
+    FINALE,
+    OPENING,
+    RULES,
+    SHORTEST,
+    TARGET,
+    match,
+    show_ending,
+)
+from tests.node.web.staged_tables import Open, player, send, send_event, show
 
 __all__ = ["show"]
 
@@ -71,3 +83,52 @@ def test_spectator_reads_the_name_in_the_same_sentences(show: Open) -> None:
         name = "Anna and Ben" if "name" in PLACEHOLDER.findall(ENGLISH[f"{key}.me"]) else "Anna"
         text = ENGLISH[f"{key}.other"].replace("{{n}}", n).replace("{{name}}", name)
         expect(page.locator(selector.replace("#side", "#felt"))).to_have_text(text)
+
+
+@pytest.mark.parametrize("language", sorted(CATALOGS))
+def test_house_who_has_paused_is_addressed(
+    show: Open, context: BrowserContext, language: str
+) -> None:
+    prefer(context, language)
+    view = replace(TARGET, validator_slots=(0,), paused=True, paused_by="Anna")
+    page, catalog = show(view, RULES), CATALOGS[language]
+    expect(page.locator("#headline")).to_have_text(catalog["table.status.pausedByPlayer.title.me"])
+    page.locator("#open-players").click()
+    page.locator("#table-trust").click()
+    expect(page.locator("#sheet")).to_contain_text(catalog["table.trust.house.text.me"])
+
+
+@pytest.mark.parametrize(
+    ("language", "paused", "house"),
+    [
+        ("en", "The host paused", "Only the host’s computer keeps the ledger"),
+        ("de", "Dein Host hat", "von deinem Host führt Buch und würfelt. Dein Host könnte"),
+        ("es", "Tu anfitrión pausó", "Solo el PC de tu anfitrión lleva"),
+        ("ja", "ホストが一時停止", "ホストのPCだけが"),
+    ],
+)
+@pytest.mark.page_modules
+def test_only_the_own_node_that_does_not_play_is_called_the_host(
+    show: Open, context: BrowserContext, language: str, paused: str, house: str
+) -> None:
+    prefer(context, language)
+    page = show(TARGET, RULES, "?view=big-screen")
+    view = replace(TARGET, paused=True, paused_by="root (table)")
+    state = game_page_state(RULES, view)
+    send_event(page, "table", replace(state, host="Ben (table)"))
+    expect(page.locator("#headline")).to_contain_text("root")
+    send_event(page, "table", replace(state, host="root (table)"))
+    expect(page.locator("#headline")).to_contain_text(paused)
+    script = """async () =>
+      (await import("/lib/format.js")).aboutMember("table.trust.house.text", "root (table)")"""
+    assert house in page.evaluate(script)
+
+
+def test_play_again_says_that_it_drops_the_lock(show: Open) -> None:
+    page = show_ending(show(ENDING), {"Anna": 5, "Ben": -5})
+    next_game = NextGameView(shown="seen", computers=("Anna",), is_possible=True)
+    for is_locked in True, False:
+        view = replace(ENDING, ended=True, locked=is_locked, next_game=next_game)
+        send_event(page, "table", game_page_state(view_fixtures.RULES, view))
+        expect(page.get_by_role("button", name="Play again")).to_be_visible()
+        expect(page.get_by_text("The next game starts unlocked")).to_have_count(int(is_locked))

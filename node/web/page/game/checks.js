@@ -1,6 +1,6 @@
 /** @file Verifies the node's rolls and results against the table's signatures. */
 
-import { memberName } from "../lib/format.js";
+import { nameInSentence } from "../lib/format.js";
 import { game, redraw } from "../lib/store.js";
 import { isBigScreen, isOwner } from "../lib/viewer.js";
 import { t } from "../texts/catalog.js";
@@ -219,7 +219,7 @@ export async function verifyResults(state, envelope, operations, results) {
   if (state.chain !== game.chain) return;
   if (isAccepted === false) reportFailedCheck();
   if (isAccepted === null)
-    feedback.say(t("table.trust.receiptUnchecked", { name: memberName(game.host) }));
+    feedback.say(t("table.trust.receiptUnchecked", { name: nameInSentence(game.host) }));
   for (const position of positions) checks.operationValidity.set(operations[position], isAccepted);
   feedback.resultsChecked();
 }

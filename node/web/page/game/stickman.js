@@ -1,10 +1,10 @@
 /** @file Chooses the status text and the countdown from the game model. */
 
 import {
+  aboutMember,
   aboutPlayer,
   formatList,
   formatNames,
-  memberName,
   nodeText,
   shortName,
 } from "../lib/format.js";
@@ -82,7 +82,7 @@ function resultSinceLeaving({ move, view }) {
 export function dealersText({ validatorSet: { names }, hasUnknownDealers }) {
   if (hasUnknownDealers) return t("table.trust.unknown.title");
   if (!names.every(Boolean)) return t("table.moved.unnamed");
-  if (names.length === 1) return t("table.moved.house", { name: memberName(names[0]) });
+  if (names.length === 1) return aboutMember("table.moved.house", names[0]);
   return t("table.moved.dealers", { names: formatNames([...names].sort()) });
 }
 
@@ -195,12 +195,15 @@ function noticeTexts(game, key) {
   const awaited = key === "elsewhere" ? game.view.elsewhere : game.waitingFor;
   const names = removers.length ? removers : awaited;
   const values = {
-    pausedBy: memberName(game.view.paused_by),
     name: formatNames(names),
     count: names.length,
     reason: nodeText(game.view.halt_text),
   };
-  return [t(`table.status.${key}.title`, values), t(`table.status.${key}.hint`, values)];
+  const title =
+    key === "pausedByPlayer"
+      ? aboutMember(`table.status.${key}.title`, game.view.paused_by)
+      : t(`table.status.${key}.title`, values);
+  return [title, t(`table.status.${key}.hint`, values)];
 }
 
 /**

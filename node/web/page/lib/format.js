@@ -1,6 +1,17 @@
 /** @file Formats numbers, lists and the node's texts in the page's language. */
 
-import { hasText, inEnglish, isolate, numberFormat, perLanguage, t } from "../texts/catalog.js";
+import {
+  capitalize,
+  hasText,
+  inEnglish,
+  isolate,
+  numberFormat,
+  perLanguage,
+  THE_HOST,
+  t,
+} from "../texts/catalog.js";
+import { app, game } from "./store.js";
+import { isBigScreen, isOwner } from "./viewer.js";
 
 const ordinalRules = perLanguage((tag) => new Intl.PluralRules(tag, { type: "ordinal" }));
 /** The English texts have no comma before "and", as in British usage. @param {string} tag */
@@ -15,8 +26,6 @@ export const chips = (n) => numberFormat().format(n);
  * @param {number} n
  */
 export const signed = (n) => (n > 0 ? "+" : n < 0 ? "−" : "") + chips(Math.abs(n));
-/** @param {string} text */
-const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
 /**
  * Join items as "a, b and c".
  *
@@ -56,11 +65,38 @@ export function formatNames(names, count = names.length) {
  * Return a sentence about a player. Its text `me` addresses the viewer, and `other` names anyone else.
  *
  * @param {string} key
- * @param {{name: string, me: boolean}} player
+ * @param {{name: string | symbol, me: boolean}} player
  * @param {object} [values] The sentence's other placeholders.
  */
 export const aboutPlayer = (key, { name, me }, values = {}) =>
   t(`${key}.${me ? "me" : "other"}`, { ...values, name });
+
+/** Return true if the page is read by the member `name` alone. @param {unknown} name */
+const isReader = (name) =>
+  Boolean(name) &&
+  !isBigScreen &&
+  name === (app?.stage === "table" ? game?.myName : app?.lobby?.you);
+
+/**
+ * Return a member's name for a sentence. The page's own node is "the host" if it is not a player.
+ *
+ * @param {string} name
+ */
+export function nameInSentence(name) {
+  const isOwnTable =
+    app?.stage === "table"
+      ? name === game?.host && name !== ownerName(name)
+      : app?.lobby?.is_table && ownerName(name) === app.lobby.host;
+  return isOwnTable && (!isOwner || isBigScreen) ? THE_HOST : memberName(name);
+}
+
+/** Like `formatNames`, for the subject of a sentence. @param {string[]} names */
+export const namesInSentence = (names) =>
+  names.length === 1 ? nameInSentence(names[0]) : formatNames(names);
+
+/** Like `aboutPlayer`, for the member of that name. @param {string} key @param {string} name */
+export const aboutMember = (key, name) =>
+  aboutPlayer(key, { name: nameInSentence(name), me: isReader(name) });
 
 /**
  * Format a place, such as "1st" or "212th".
@@ -78,6 +114,7 @@ const NODE_TEXT_CHARS_MAX = 2000;
  * Translate a `Text` from the node (node/texts.py). A plain string stays English.
  *
  * A code selects only from the section "node", so it cannot name one of the page's own verdicts.
+ * The section "aboutYou" has the same messages for the player whom they name.
  *
  * @param {NodeText | string | null | undefined} text
  * @returns {string}
@@ -86,13 +123,15 @@ export function nodeText(text) {
   if (!text) return "";
   if (typeof text === "string") return inEnglish(capitalize(text));
   if (!hasText(`node.${text.code}`)) return t("format.unknownCode");
-  const values = Object.entries(text.values ?? {}).map(([name, value]) => [
-    name,
-    ENGLISH_VALUES.includes(name) && typeof value === "string"
-      ? inEnglish(value)
-      : nodeValue(value),
-  ]);
-  return t(`node.${text.code}`, Object.fromEntries(values)).slice(0, NODE_TEXT_CHARS_MAX);
+  const hasSubject = hasText(`aboutYou.${text.code}`);
+  const values = Object.entries(text.values ?? {}).map(([name, value]) => {
+    if (typeof value !== "string") return [name, nodeValue(value)];
+    if (ENGLISH_VALUES.includes(name)) return [name, inEnglish(value)];
+    return [name, name === "host" || hasSubject ? nameInSentence(value) : memberName(value)];
+  });
+  const isAboutReader = hasSubject && isReader(String(text.values?.name ?? text.values?.names));
+  const key = isAboutReader ? `aboutYou.${text.code}` : `node.${text.code}`;
+  return t(key, Object.fromEntries(values)).slice(0, NODE_TEXT_CHARS_MAX);
 }
 
 /** @param {NodeValue} value @returns {string | number} */

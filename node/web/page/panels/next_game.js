@@ -1,6 +1,6 @@
 /** @file The way to the next table: the dialog of a stalled game, and Play again. */
 
-import { formatList, formatNames, nodeText } from "../lib/format.js";
+import { formatList, formatNames, namesInSentence, nodeText } from "../lib/format.js";
 import { game } from "../lib/store.js";
 import { isOwner } from "../lib/viewer.js";
 import { playHere } from "../net/tabs.js";
@@ -34,6 +34,8 @@ function declineOffer() {
 }
 /** Return false if Continue starts a new game, because the others have finished this match. */
 const continuesGame = () => game.view.next_game.dealers.length > 0;
+/** Return true if a stalled game is to be ended, not continued. @param {Api<"NextGameView">} next */
+const endsGame = (next) => next.is_roll_held || next.lacks_game || next.terms.length > 0;
 const reconsider = () => send({ action: "reconsider" });
 /** @param {NodeText | string} text */
 const reasonLine = (text) => text && h("p.reason", nodeText(text));
@@ -132,7 +134,7 @@ function offerControls(offer) {
 function proposal() {
   const { offer, supporters } = game.view.next_game;
   const terms = game.view.next_game.terms.map(nodeText).join("; ");
-  const name = formatNames(supporters);
+  const name = namesInSentence(supporters);
   const plainKey = game.view.ended ? "panels.next.proposedSame" : "panels.next.continues";
   // The first term is about the stacks, which a match does not show.
   const isRematch = game.view.match && game.view.next_game.terms.length === 1;
@@ -170,12 +172,14 @@ function controls(choices) {
     )
     .map(({ name }) => name);
   const listed = [...(game.view.ended ? ownComputers : next.dealers), ...next.phones];
+  const startsNewGame = game.view.ended || next.is_over || endsGame(next);
   const hasDeclined = next.declined.length > 0;
   return [
     offer ? offerControls(offer) : reasonLine(problem),
     hasDeclined && primaryButton([t("panels.next.reconsider")], { onclick: reconsider }),
     !next.has_agreed && proposal(),
     consequences.length > 0 && h("ul.consequences", consequences),
+    game.view.locked && startsNewGame && h("p", t("node.next_game_unlocked")),
     agreementControls(next.lacks_game ? { ...agreement, has_agreed: false } : agreement, {
       choices: next.offer && !next.lacks_game ? answers : choices,
       send,
@@ -220,9 +224,8 @@ export function againStatus() {
 
 function stalledSheet() {
   const { next_game: next, offline, elsewhere, quorum_shortfall: shortfall } = game.view;
-  const endsGame = next.is_roll_held || next.lacks_game || next.terms.length > 0;
   /** @type {Choice} */
-  const choice = endsGame
+  const choice = endsGame(next)
     ? {
         prefix: game.view.match ? "panels.stalled.endMatch" : "panels.stalled.end",
         fields: { action: "new", keep_stacks: true },
@@ -250,7 +253,9 @@ function stalledSheet() {
   if (!isOwner)
     return [
       ...intro,
-      statusLine(t("panels.stalled.forGuests", { name: formatList(online), count: online.length })),
+      statusLine(
+        t("panels.stalled.forGuests", { name: namesInSentence(online), count: online.length }),
+      ),
     ];
   return [
     ...intro,

@@ -15,6 +15,7 @@ const ENGLISH_MARK = /[\u2066\u2069]/g;
 const RIGHT_TO_LEFT =
   /[\u0590-\u08ff\ufb1d-\ufdff\ufe70-\ufefc\u{10800}-\u{10fff}\u{1e800}-\u{1efff}]/u;
 const LEFT_TO_RIGHT_MARK = "\u200e";
+const PLACEHOLDER = /\{\{(\w+)(?:, (\w+))?\}\}/g;
 
 /** The BCP 47 tag of the language in use. */
 export let language = ENGLISH;
@@ -106,12 +107,25 @@ export function useContext(name) {
 /** @param {string} key */
 export const hasText = (key) => Boolean(findMessage(language, key) || findFallback(key));
 
+/** A value that stands for the words "the host", in the case that its placeholder names. */
+export const THE_HOST = Symbol("the host");
+
+/** @param {string} text */
+export const capitalize = (text) => text[0].toUpperCase() + text.slice(1);
+
+/** @param {string} before The message up to the placeholder. @param {string} [grammaticalCase] */
+function hostWords(before, grammaticalCase = "nominative") {
+  const words = t(`format.host.${grammaticalCase}`);
+  return /(^|[.!?] )$/.test(before) ? capitalize(words) : words;
+}
+
 /**
  * Return the text for `key` in the page's language, or else in English. Throws for an unknown key.
  *
  * @param {string} key
  * @param {object} [values] Strings and numbers for the {{placeholders}}. The number `count` also
  *   selects the plural form.
+ * @returns {string}
  */
 export function t(key, values = {}) {
   if (context && hasText(`${context}.${key}`)) key = `${context}.${key}`;
@@ -119,8 +133,9 @@ export function t(key, values = {}) {
   const translated = findMessage(language, key, count);
   const message = translated || findFallback(key, count);
   if (!message) throw new Error(`no text has the key ${key}`);
-  const text = message.replace(/\{\{(\w+)\}\}/g, (_, name) => {
+  const text = message.replace(PLACEHOLDER, (_, name, grammaticalCase, offset) => {
     const value = Reflect.get(values, name) ?? "";
+    if (value === THE_HOST) return hostWords(message.slice(0, offset), grammaticalCase);
     return typeof value === "number" ? numberFormat().format(value) : isolate(String(value));
   });
   return translated ? text : inEnglish(text);

@@ -1,6 +1,6 @@
 /** @file The parts of a result: headline, ledger, charts and the group's standings. */
 
-import { chips, formatList, nodeText, ordinal } from "../../lib/format.js";
+import { aboutPlayer, chips, formatList, nodeText, ordinal } from "../../lib/format.js";
 import { isOwner } from "../../lib/viewer.js";
 import { isolate, t } from "../../texts/catalog.js";
 import { netChips, rowText, singleClick } from "../../ui/controls.js";
@@ -33,14 +33,17 @@ export const rankingOf = ({ players }, myIdentity) =>
 
 /** @param {Line[]} ranking @param {Phase} phase @param {number} ranked How many have a place. */
 export function headline(ranking, phase, ranked) {
-  const names = ranking.filter((player) => player.place === 1).map((player) => player.name);
+  const leaders = ranking.filter((player) => player.place === 1);
+  const names = leaders.map((player) => player.name);
+  const me = leaders.length === 1 && leaders[0].isMe;
   if (ranked === 1)
-    return t(phase === "final" ? "results.alone" : "race.solo.other", { name: names[0] });
+    return aboutPlayer(phase === "final" ? "results.alone" : "race.solo", { name: names[0], me });
   if (!ranking.some((player) => player.net && player.place))
     return t(`results.headline.${phase}.even`);
   const nextPlace = ranking[names.length]?.place || ranked + 1;
   const count = nextPlace - 1;
   if (count > WINNERS_NAMED_MAX) return t(`results.headline.${phase}.crowd`, { count });
+  if (me && count === 1 && phase === "open") return t("results.youLead");
   const winners = names.length > 1 ? "tied" : "single";
   return t(`results.headline.${phase}.${winners}`, { names: formatList(names) });
 }

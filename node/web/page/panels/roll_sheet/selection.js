@@ -2,7 +2,7 @@
 
 import { markRoll, rollKey } from "../../game/checks.js";
 import { askForRoll, gapOf } from "../../game/proofs.js";
-import { aboutPlayer, formatNames, memberName } from "../../lib/format.js";
+import { aboutPlayer, formatNames, nameInSentence } from "../../lib/format.js";
 import { isOwner } from "../../lib/viewer.js";
 import { download } from "../../net/api.js";
 import { retryDelay } from "../../net/retry.js";
@@ -98,7 +98,7 @@ async function load(game, shown) {
 }
 
 /** @param {Game} game */
-const hostOf = (game) => ({ name: memberName(game.host), me: isOwner });
+const hostOf = (game) => ({ name: nameInSentence(game.host), me: isOwner });
 
 /**
  * Return why a roll is not verified.

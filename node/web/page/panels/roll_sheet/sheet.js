@@ -4,7 +4,7 @@ import { describeBet } from "../../game/bets.js";
 import { rollCall } from "../../game/calls.js";
 import { checkListedRoll, checks, rollKey } from "../../game/checks.js";
 import { netsOf, topWins } from "../../game/rolls.js";
-import { formatList, memberName, signed } from "../../lib/format.js";
+import { aboutMember, formatList, memberName, signed } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { total } from "../../lib/total.js";
 import { request } from "../../net/api.js";
@@ -28,8 +28,7 @@ import { saveSection, select, selectedRoll, uncheckedText } from "./selection.js
 const proofCache = new Map();
 
 /** @param {string} name */
-const rolledBy = (name) =>
-  name ? t("table.rolledBy", { name: memberName(name) }) : t("table.rolledByHouse");
+const rolledBy = (name) => (name ? aboutMember("table.rolledBy", name) : t("table.rolledByHouse"));
 
 /**
  * Return what the page has checked about a roll, or that it could not check.
@@ -145,7 +144,9 @@ export function fairnessSection(game, number, olderRoll) {
       ? names[0]
       : /** @type {{house?: string}} */ (game.rollValidity?.get(rollKey(roll)))?.house;
   const isSolo = house !== undefined || game.view.has_one_operator || entry.secrets.length === 1;
-  const source = !isSolo ? "shared" : house ? "house" : "unnamedHouse";
+  const source = house
+    ? aboutMember("table.fairness.house", house)
+    : t(isSolo ? "table.fairness.unnamedHouse" : "table.fairness.shared");
   const isSourceKnown =
     (isOfThisTable || isSolo || entry.secrets.length > 0) && !game.hasUnknownDealers;
   const result = { manifest, dice: dice ?? [] };
@@ -153,7 +154,7 @@ export function fairnessSection(game, number, olderRoll) {
   const message = entry.status && t(`table.fairness.${entry.status}`, { dice: named });
   return [
     h("h3", t("table.fairness.title")),
-    isSourceKnown && h("p", t(`table.fairness.${source}`, { name: memberName(house ?? "") })),
+    isSourceKnown && h("p", source),
     dice &&
       h(
         "div.secrets hbox",

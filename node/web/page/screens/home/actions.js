@@ -1,12 +1,15 @@
 /** @file Sends the requests that leave the home screen, one at a time, and keeps their error. */
 
 import { errorText } from "../../lib/format.js";
+import { sessionStorage } from "../../lib/storage.js";
 import { redraw } from "../../lib/store.js";
 import { request } from "../../net/api.js";
 import { t } from "../../texts/catalog.js";
 import { switchButton } from "../../ui/controls.js";
 import { h } from "../../ui/dom.js";
 import { state } from "./state.js";
+
+const LEAVING_PATHS = ["join", "practice", "resume", "tables"];
 
 /**
  * Show an error beside the controls that caused it. Without arguments, remove it.
@@ -17,6 +20,24 @@ import { state } from "./state.js";
 export function showError(place = "", text = "") {
   state.error = { place, text };
   redraw();
+}
+
+/**
+ * Return the error with which the node has come back to Home, if the player had left from `place`.
+ * Only an error that has no sentence of its own points to the log file.
+ *
+ * @param {App} app
+ * @param {"start" | "join" | "games"} place
+ */
+export function returnError(app, place) {
+  const { error } = app;
+  if (!error || state.error.text || place !== (sessionStorage.getItem("leftFrom") ?? "start"))
+    return null;
+  const isExplained = typeof error === "object" && error.code !== "unexpected_error";
+  return [
+    h("p.error", { role: "alert" }, errorText(error)),
+    !isExplained && h("p.note path", t("program.log", app)),
+  ];
 }
 
 /**
@@ -47,6 +68,8 @@ export async function send(place, path, body) {
   state.isBusy = false;
   // A successful reply may be the app's state, whose `error` is empty like that of a network error.
   const hasFailed = "error" in reply && !("stage" in reply);
+  if (!hasFailed && LEAVING_PATHS.includes(path))
+    sessionStorage.setItem("leftFrom", place === "create" ? "start" : place);
   showError(place, hasFailed ? reply.error || t("home.offline") : "");
   return hasFailed ? null : /** @type {Reply<Method, `app/${Path}`>} */ (reply);
 }

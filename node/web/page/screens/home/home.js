@@ -1,6 +1,6 @@
 /** @file The home screen: new table, join, practice, and the player's groups. */
 
-import { errorText, formatNames, nodeText, signed } from "../../lib/format.js";
+import { formatNames, nodeText, signed } from "../../lib/format.js";
 import { redraw } from "../../lib/store.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
 import { programLinks } from "../../panels/program.js";
@@ -12,7 +12,7 @@ import { confirm } from "../../ui/dialog.js";
 import { $, h } from "../../ui/dom.js";
 import { die, TOSSED_DICE } from "../../ui/icons.js";
 import { avatar } from "../../ui/player.js";
-import { bluetoothSwitch, errorLine, send, showError } from "./actions.js";
+import { bluetoothSwitch, errorLine, returnError, send, showError } from "./actions.js";
 import { openForm, renderForm } from "./new_table.js";
 import { state } from "./state.js";
 
@@ -31,7 +31,7 @@ export function render({ app }) {
   const form = renderForm(app);
   if (form) return form;
   const nickname = state.typedName ?? app.nickname;
-  const lists = [joinForm(nickname), nearbyTables(app, nickname), groupList(app, nickname)];
+  const lists = [joinForm(app, nickname), nearbyTables(app, nickname), groupList(app, nickname)];
   const rail = h("section.wood", h("div.middle", lists));
   return h("main.split", { id: "home" }, welcome(app, nickname), rail);
 }
@@ -113,15 +113,14 @@ function welcome(app, nickname) {
           : primaryButton([t("home.newTable")], { id: "open-form" }),
         h("button.secondary", { type: "button", onclick }, t("home.practice")),
       ),
-      errorLine("start", errorText(app.error)),
-      app.error && h("p.note path", t("program.log", app)),
+      returnError(app, "start") ?? errorLine("start"),
       h("p.note", { role: "status" }, nodeText(app.progress)),
     ),
   );
 }
 
-/** @param {string} nickname */
-function joinForm(nickname) {
+/** @param {App} app @param {string} nickname */
+function joinForm(app, nickname) {
   const onsubmit = withName(nickname, (name) =>
     state.link.trim()
       ? send("join", "join", { nickname: name, link: state.link.trim() })
@@ -139,7 +138,7 @@ function joinForm(nickname) {
   return [
     h("h2", t("home.joinTitle")),
     h("form.paste", { onsubmit }, h("input", field), h("button.compact", t("home.join.label"))),
-    errorLine("join"),
+    returnError(app, "join") ?? errorLine("join"),
   ];
 }
 
@@ -185,7 +184,8 @@ function nearbyTables(app, nickname) {
 }
 
 /** @param {App} app @param {string} nickname */
-function groupList({ groups, group_places: places }, nickname) {
+function groupList(app, nickname) {
+  const { groups, group_places: places } = app;
   /** @param {Api<"HomeGroup">} group */
   const card = (group) =>
     groupCard(
@@ -195,6 +195,7 @@ function groupList({ groups, group_places: places }, nickname) {
     );
   return [
     h("h2.later", t("home.groups")),
+    returnError(app, "games"),
     groups.length ? groups.map(card) : h("p.note", t("home.noGames")),
     errorLine("games"),
   ];
@@ -214,7 +215,12 @@ function groupCard(group, place, nickname) {
   // The group has gone on from earlier games, and on the results it is done with the last one too.
   const current = place?.kind === "results" ? null : games[0];
   const rows = shown.map((game) =>
-    gameRow(game, game.can_resume && (isExpanded || game === current), isExpanded),
+    gameRow(
+      game,
+      people[group.me]?.name,
+      game.can_resume && (isExpanded || game === current),
+      isExpanded,
+    ),
   );
   const toggle = () => {
     if (!state.expandedGroups.delete(id)) state.expandedGroups.add(id);
@@ -259,19 +265,26 @@ function groupCard(group, place, nickname) {
   );
 }
 
+/** @param {string[]} winners @param {string} [myName] */
+const wonText = (winners, myName) =>
+  winners.length === 1 && winners[0] === myName
+    ? t("home.youWon")
+    : t("home.won", { names: formatNames(winners), count: winners.length });
+
 /**
  * Return a game's row.
  *
  * @param {Api<"EarlierGame">} game
+ * @param {string | undefined} myName
  * @param {boolean} canResume
  * @param {boolean} canDelete
  */
-function gameRow(game, canResume, canDelete) {
+function gameRow(game, myName, canResume, canDelete) {
   const { id, name, date_ms: dateMs, players, winners } = game;
   const resume = () => send("games", "resume", { id });
   return row(
     `game-${id}`,
-    winners.length ? t("home.won", { names: formatNames(winners), count: winners.length }) : name,
+    winners.length ? wonText(winners, myName) : name,
     [
       canResume && t("home.unfinished"),
       dateMs && shortDate(dateMs),

@@ -240,14 +240,24 @@ export function renderForm(app) {
 /** @param {string} title @param {string} hint */
 const summary = (title, hint) => h("summary", h("b", title), h("small", hint), icon("down"));
 
+/** Describe a format, unless the host has changed a rule that defines it. @param {string} id */
+function presetSummary(id) {
+  /** @param {Api<"RuleField">} rule */
+  const isChanged = (rule) =>
+    isUnusual(rule) &&
+    (id === "casino" ? !KEPT_RULES.includes(rule.name) : rule.name in chosenPreset().rules);
+  if (id !== newTable.values.preset || !gameRules().some(isChanged))
+    return t(`newTable.presets.${id}.summary`);
+  const count = isMatch() && parseAmount(ruleValue("hands") ?? "");
+  return count ? t("newTable.ownHands", { count }) : t("newTable.ownRules");
+}
+
 /** Return the main formats, or the others. @param {string} legend @param {boolean} isMain */
 function presetGroup(legend, isMain) {
   const presets = newTable.form.presets.filter(({ id }) => MAIN_PRESETS.includes(id) === isMain);
   /** @type {Option<string>[]} */
   const options = presets.map(({ id, title }) =>
-    title
-      ? [id, nodeText(title), ""]
-      : [id, t(`newTable.presets.${id}.label`), t(`newTable.presets.${id}.summary`)],
+    title ? [id, nodeText(title), ""] : [id, t(`newTable.presets.${id}.label`), presetSummary(id)],
   );
   return radioGroup("preset", legend, options, choosePreset);
 }

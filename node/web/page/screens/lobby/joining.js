@@ -6,7 +6,7 @@
  */
 
 import { outageOf } from "../../game/model.js";
-import { memberName, nodeText, refusalOf } from "../../lib/format.js";
+import { nameInSentence, nodeText, refusalOf } from "../../lib/format.js";
 import { app, game, redraw } from "../../lib/store.js";
 import * as guest from "../../net/guest.js";
 import { askForNextGame, countdown, tapButton } from "../../panels/phone_start.js";
@@ -31,12 +31,12 @@ const TERMS_SHOWN = 6; // Another game changes dozens of rules, and its name com
 const { joining } = state;
 
 /** @param {string} name */
-const memberNamed = (name) =>
+const nameInSentenced = (name) =>
   game?.members.find((member) => member.name.toLowerCase() === name.toLowerCase());
 
 /** Return the guest's name from an earlier game, unless it is refused or taken at this table. */
 const returningName = () =>
-  joining.problem || memberNamed(guest.recall("name")) ? "" : guest.recall("name");
+  joining.problem || nameInSentenced(guest.recall("name")) ? "" : guest.recall("name");
 
 /** Return the name under which the page should ask now, or "". */
 function nameToAsk() {
@@ -173,7 +173,8 @@ function renderLobby({ lobby, isOffline = false }) {
   const mayStart = start?.starter === you;
   const host = start?.starter || lobby.host;
   const awaiting =
-    countdown(start) || (!mayStart && h("p.awaiting", t("lobby.waitingForStart", { host })));
+    countdown(start) ||
+    (!mayStart && h("p.awaiting", t("lobby.waitingForStart", { host: nameInSentence(host) })));
   const others = isCrowd ? h("h2", playerCount(lobby.count - tables)) : arrivals({ ...lobby, you });
   const footer = h("footer.wood", others, h("small", termsLine(lobby)), awaiting, leaveButton());
   const startTexts = [t("lobby.start.label"), playerCount(lobby.count - tables)];
@@ -219,7 +220,7 @@ export function renderJoining() {
     approvals: game.view.join_requests[0]?.approvals,
     count: game.view.join_requests[0]?.needed,
     held: nodeText(joining.held),
-    host: memberName(game.host),
+    host: game.host,
     name: returningName(),
     terms: [
       ...changed.slice(0, TERMS_SHOWN).map(nodeText),

@@ -1,7 +1,7 @@
 /** @file The parts that the lobby's screens share. */
 
 import { addOn } from "../../lib/add_on.js";
-import { LISTED_MAX, memberName, nodeText, ownerName } from "../../lib/format.js";
+import { LISTED_MAX, memberName, nameInSentence, nodeText, ownerName } from "../../lib/format.js";
 import { localStorage } from "../../lib/storage.js";
 import { redraw } from "../../lib/store.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
@@ -29,11 +29,12 @@ export const playerCount = (count) => t("lobby.here", { count });
  * Return the headline and hint of a status, as a live region.
  *
  * @param {StatusKey} key
- * @param {{host?: string, [name: string]: unknown}} [values]
+ * @param {{host?: string, [name: string]: unknown}} [facts]
  */
-export function statusText(key, values = {}) {
-  const owner = ownerName(values.host ?? "");
-  const headline = t(`lobby.status.${key}.title`, { ...values, owner });
+export function statusText(key, facts = {}) {
+  const { host = "" } = facts;
+  const values = { ...facts, host: nameInSentence(host), owner: ownerName(host) };
+  const headline = t(`lobby.status.${key}.title`, values);
   const hint = hasText(`lobby.status.${key}.hint`) && t(`lobby.status.${key}.hint`, values);
   return h("div", { id: "lobby-status", role: "status" }, h("h1", headline), h("p.lead", hint));
 }

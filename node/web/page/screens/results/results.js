@@ -1,6 +1,6 @@
 /** @file The screen at the end of a game. */
 
-import { ownerName } from "../../lib/format.js";
+import { nameInSentence } from "../../lib/format.js";
 import { app, game, redraw } from "../../lib/store.js";
 import { hasControls, isBigScreen, isOwner, isTableScreen } from "../../lib/viewer.js";
 import { request } from "../../net/api.js";
@@ -45,7 +45,7 @@ function drawEnding(report) {
       h(
         "div",
         isUnmerged &&
-          h("p.panel", t("results.ownRow", { host: ownerName(game.host), name: game.myName })),
+          h("p.panel", t("results.ownRow", { host: nameInSentence(game.host), name: game.myName })),
         hasControls && sections.newDevices(standings.new_devices, setAlias),
         (isOwner || isBigScreen) && joinCode(t("results.scan"), false),
         sections.leaders(standings, me),

@@ -6,7 +6,7 @@ import { checks } from "../../game/checks.js";
 import { handName } from "../../game/hands.js";
 import { dealersText } from "../../game/stickman.js";
 import { addOn } from "../../lib/add_on.js";
-import { formatNames, memberName, ownerName } from "../../lib/format.js";
+import { aboutMember, formatNames, nameInSentence, ownerName } from "../../lib/format.js";
 import { game } from "../../lib/store.js";
 import { bigScreenUrl, isOutside, isOwner } from "../../lib/viewer.js";
 import { howToPlay } from "../../panels/help.js";
@@ -67,6 +67,10 @@ function inviteButton() {
   );
 }
 
+/** @param {string} key @param {string} level @param {object} values */
+const trustText = (key, level, values) =>
+  level === "house" ? aboutMember(key, game.validatorSet.names[0]) : t(key, values);
+
 function trustButton(id = "trust") {
   const [level, values] = trustLevel(game);
   const countsComputers = ["paused", "unanimous", "quorum"].includes(level);
@@ -75,7 +79,7 @@ function trustButton(id = "trust") {
     "button",
     { id, class: `trust hbox ${level}`, onclick: () => openSheet(trustSheet) },
     h("i.dot"),
-    h("span.on-wide", t(`bar.trust.${key}`, values)),
+    h("span.on-wide", trustText(`bar.trust.${key}`, level, values)),
     h("span.on-narrow", t(`bar.trust.${level}.short`, values)),
   );
 }
@@ -90,11 +94,12 @@ const openHelp = () =>
   ]);
 
 function trustSheet() {
-  const pageHost = ownerName(state.connection.pageHost);
   const { receipt } = betting;
   const { operationValidity } = checks;
   const [level, values] = trustLevel(game);
-  const name = game.host === state.connection.pageHost ? pageHost : memberName(game.host);
+  const name = nameInSentence(game.host);
+  const pageHost =
+    game.host === state.connection.pageHost ? name : ownerName(state.connection.pageHost);
   const origin = { name, pageHost, site: location.host };
   const pageRisk = t(isOutside ? "table.trust.publicPage" : "table.trust.localPage", origin);
   const guestSection = !isOwner && [
@@ -102,10 +107,10 @@ function trustSheet() {
     failoverNotice() && h("p.warning", failoverNotice()),
   ];
   return [
-    t(`table.trust.${level}.title`, values),
+    trustText(`table.trust.${level}.title`, level, values),
     level === "paused" && !game.view.offline.length
       ? h("p", t("table.status.elsewhere.hint"))
-      : h("p", t(`table.trust.${level}.text`, values)),
+      : h("p", trustText(`table.trust.${level}.text`, level, values)),
     game.computers.length > 1 && level !== "unknown" && h("p", computersText()),
     game.startHeight > 0 && level !== "unknown" && h("p", dealersText(game)),
     guestSection,
@@ -136,7 +141,7 @@ function trustLevel(game) {
   if (game.hasUnknownDealers) return ["unknown", {}];
   if (game.waitingFor.length)
     return ["paused", { name: formatNames(game.waitingFor), online, count }];
-  if (count === 1) return ["house", { name: memberName(names[0]) }];
+  if (count === 1) return ["house", {}];
   if (game.view.has_one_operator) return ["operator", {}];
   return [count < 4 ? "unanimous" : "quorum", { online, count }];
 }
