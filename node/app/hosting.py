@@ -19,7 +19,7 @@ from node.settings.table_arguments import TableArguments
 from node.settings.table_rules import describe_params
 from node.storage.config import Config
 from node.storage.keystore import Keys
-from node.storage.table_file import Table, params_of
+from node.storage.table_file import MissingGameError, Table, params_of
 from node.terminal.console import tell
 
 
@@ -91,6 +91,8 @@ def plan_table(
         if keeps_stacks is False:
             tell("Rejoining your unfinished game. For fresh stacks, add --new-game.")
         return last.unfinished_table
+    if isinstance(last.error, MissingGameError) and not (last.has_ended or is_new):
+        raise OperatorError(last.error.wording, hint="to leave it unfinished, add --new-game")
     if (previous := previous_params(last, results)) is not None:
         arguments = arguments.with_defaults(previous)
     params = arguments.encode(seats)

@@ -73,7 +73,7 @@ def _files_text(game: StoredGame) -> str:
     if game.error is None:
         return "stored" if game.has_files else "deleted"
     if isinstance(game.error, MissingGameError):
-        return "game not installed"
+        return f"needs {game.error.program}"
     return "other version" if isinstance(game.error, OtherVersionError) else "damaged"
 
 

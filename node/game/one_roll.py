@@ -313,5 +313,7 @@ def _exposure_of(line: PayLine) -> Exposure:
 
 
 def _pays_text(line: PayLine) -> str:
-    """Format the distinct payouts of a bet in ascending order, such as `1:1, 2:1, 3:1`."""
-    return ", ".join(odds.text for odds in sorted({odds for odds in line.pays if odds}))
+    """Format the distinct payouts of a bet in ascending order, such as `1:1, 2:1, push`."""
+    payouts = sorted({odds for odds in line.pays if odds})
+    pushes = ["push"] if any(not odds.win for odds in payouts) else []
+    return ", ".join([*(odds.text for odds in payouts if odds.win), *pushes])

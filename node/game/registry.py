@@ -17,7 +17,7 @@ from node.game.craps.match import session_rules, validate_last_stake
 from node.game.definition import PACKAGED, Game as Game
 from node.game.manifest import Manifest, ManifestError, decode_manifest, outcome_index
 from node.game.odds import validate_house_edge
-from node.game.options import StakeLimits, parse_options
+from node.game.options import StakeLimits, load_options, parse_options
 from node.game.packaged import encode_manifest, installed_game, installed_rules, package_problem
 from node.game.params import CHIPS_MAX, PLAYERS_MAX, GameParams, decode_params
 from node.game.presentation import Presentation
@@ -43,13 +43,15 @@ DEFAULT_GAME = CRAPS_GAME.name
 class Preset(msgspec.Struct, frozen=True):
     """A game with a set of rules. `rules` has the values that differ from the default.
 
-    `title` is empty if the page's catalog has a label for `id`.
+    `title` is empty if the page's catalog has a label for `id`. `limits` are those of the main
+    bets, unless the form's defaults apply.
     """
 
     id: str
     game: str
     rules: Mapping[str, str]
     title: Wording = ""
+    limits: tuple[int, ...] = ()
 
 
 PRESETS = tuple(
@@ -84,7 +86,13 @@ def package_problems() -> tuple[str, ...]:
 def all_presets() -> tuple[Preset, ...]:
     """Return `PRESETS`, and then one with the standard rules of each installed game."""
     installed = (game for game in all_games() if game.number == PACKAGED)
-    return *PRESETS, *(Preset(g.name, g.name, {}, g.title or g.name) for g in installed)
+    return *PRESETS, *map(_standard_preset, installed)
+
+
+def _standard_preset(game: Game) -> Preset:
+    values = msgspec.structs.astuple(game.options())
+    main = next(value for value in values if isinstance(value, StakeLimits))
+    return Preset(game.name, game.name, {}, game.title or game.name, (main.minimum, main.maximum))
 
 
 def find_game(name: str) -> Game | str:
@@ -191,6 +199,21 @@ def missing_package_in(params: bytes) -> Text | None:
         return missing_package(decode_params(params).rules)
     except DecodeError:
         return None
+
+
+def with_installed_edition(params: GameParams) -> GameParams | None:
+    """Return the parameters for a next game with the installed package, or None without one.
+
+    The house options are kept if this edition accepts them.
+    """
+    manifest = manifest_in(params.rules)
+    if manifest is None or isinstance(game := find_game(manifest.name), str):
+        return None
+    for encoded in (manifest.options, b""):
+        options = load_options(game.options, game.name, encoded)
+        if not (isinstance(options, str) or isinstance(choice := choice_for(game, options), str)):
+            return msgspec.structs.replace(params, rules=choice)
+    return None
 
 
 def load_games(

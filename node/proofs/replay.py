@@ -32,7 +32,7 @@ from consensus.protocol.messages import (
 )
 from consensus.simplex.chain import parse_block
 from node.game.params import GameParams, decode_params
-from node.game.registry import load_games, missing_package, validate_params
+from node.game.registry import load_games, manifest_in, missing_package, validate_params
 from node.game.rules import GameRules
 from node.game.versions import KNOWN_RULES, release_of
 from node.replica.epoch_change import EpochChange, verify_epoch_change
@@ -42,7 +42,6 @@ from node.replica.mempool import Mempool
 from node.replica.state import ChainContext, ChainState, open_epoch
 from node.storage.store import FinalBlock, Store
 from node.storage.table_file import Table
-from node.texts import as_clause
 
 
 class RefutedError(Exception):
@@ -126,8 +125,11 @@ def read_table_params(descriptor: Descriptor) -> tuple[GameParams, Mapping[int, 
         params = decode_params(descriptor.params)
     except DecodeError as error:
         raise MissingError(f"the table parameters cannot be read: {error}") from None
-    if missing := missing_package(params.rules):
-        raise MissingError(as_clause(missing))
+    if (manifest := manifest_in(params.rules)) and missing_package(params.rules):
+        raise MissingError(
+            f"this computer lacks the table's rules (the package of {manifest.name}, exactly as in "
+            f"version {manifest.version})"
+        )
     rules = load_games(params)
     if isinstance(rules, str):
         raise MissingError(f"the rules of the table cannot be read: {rules}")

@@ -12,6 +12,7 @@ from consensus.encoding import DecodeError
 from node import system
 from node.errors import ErrorCode, OperatorError, trying_to
 from node.game.params import GameParams
+from node.game.registry import with_installed_edition
 from node.game.versions import KNOWN_RULES
 from node.proofs.replay import MissingError, RefutedError
 from node.recording.ring_buffer import RING_DIR
@@ -34,7 +35,13 @@ from node.storage.journal import open_for_reading
 from node.storage.relay_only import load_relay_only, save_relay_only
 from node.storage.store import STORE_FILE
 from node.storage.stored_lobby import load_lobby
-from node.storage.table_file import OtherVersionError, Table, load_table, params_of
+from node.storage.table_file import (
+    MissingGameError,
+    OtherVersionError,
+    Table,
+    load_table,
+    params_of,
+)
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.texts import Text
 
@@ -286,6 +293,8 @@ def previous_params(game: StoredGame, results: ResultStore) -> GameParams | None
     A table that its validators made a hall has the rule `hall`. Return None if neither can be read.
     Under other rules, the same bytes may mean something else.
     """
+    if isinstance(game.error, MissingGameError):
+        return with_installed_edition(game.error.params)
     params = None if game.table is None else params_of(game.table)
     result = results.get(game.chain_id)
     if result is not None and result.summary.rules_version in KNOWN_RULES:

@@ -23,10 +23,17 @@ from node.game.options import (
 )
 from node.game.params import GameParams
 from node.game.parsing import parse_amount
-from node.game.registry import choice_for, find_game, game_named, rules_of_table, valid_rules
+from node.game.registry import (
+    BUILT_IN,
+    choice_for,
+    find_game,
+    game_named,
+    rules_of_table,
+    valid_rules,
+)
 from node.game.rules import GameRules
 from node.game.session import COUNTDOWN_MS, QUICK_ROLL_MS
-from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, default_bank
+from node.settings.defaults import BUY_IN, MAX_BET, MIN_BET, bet_limits, default_bank, stake_limits
 from node.texts import Text, Wording
 
 VALUE_CHARS_MAX = 100
@@ -160,7 +167,12 @@ def _default_options(game: str) -> dict[str, Any]:
 
 
 def _default_limits(game: str, buy_in: int) -> dict[str, StakeLimits]:
-    """Return a game's default bet limits by name. The minimum bet is at most the buy-in."""
+    """Return a game's default bet limits by name. The minimum bet is at most the buy-in.
+
+    A game from a package has its own.
+    """
+    if game not in BUILT_IN:
+        return stake_limits(game_named(game).options())
     return bet_limits(game, max(1, min(MIN_BET, buy_in)), MAX_BET)
 
 

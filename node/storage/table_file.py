@@ -73,6 +73,11 @@ class OtherVersionError(OperatorError):
 class MissingGameError(OtherVersionError):
     """A table file is intact, but its game's package is not installed in that edition."""
 
+    def __init__(self, message: Wording, program: str, params: GameParams) -> None:
+        """`params` are the table's."""
+        super().__init__(message, program)
+        self.params = params
+
 
 def _other_version(directory: Path, version: int, advice: str) -> OtherVersionError:
     return OtherVersionError(
@@ -268,9 +273,9 @@ def load_table(path: Path, *, needs_rules: bool = True) -> Table:
 
 def _require_package(table: Table) -> None:
     with suppress(DecodeError):  # `params_of` reports that.
-        choice = decode_params(table.descriptor.params).rules
-        if (manifest := manifest_in(choice)) and (missing := missing_package(choice)):
-            raise MissingGameError(missing, f"{manifest.name} {manifest.version}")
+        params = decode_params(table.descriptor.params)
+        if (manifest := manifest_in(params.rules)) and (missing := missing_package(params.rules)):
+            raise MissingGameError(missing, f"{manifest.name} {manifest.version}", params)
 
 
 def _advice_to_play(version: int) -> str:

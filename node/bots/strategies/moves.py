@@ -3,7 +3,9 @@
 from collections.abc import Callable
 from typing import TypeAlias
 
+from node.bots.strategies.user_file import StrategyError
 from node.game.operations import Operation
+from node.game.registry import BUILT_IN
 from node.game.rules import GameRules
 from node.game.strategy import GameStrategy, Turn
 from node.views.finale import finale_of
@@ -33,7 +35,12 @@ class OwnStrategy:
                 return ()
             if bet := finale.bet_to_win(view, view.me):
                 return (f"{bet.name} {bet.amount}",)
-        return tuple(self._strategy(self._turn(view)))
+        try:
+            return tuple(self._strategy(self._turn(view)))
+        except Exception as error:
+            if self._rules.name in BUILT_IN:
+                raise
+            raise StrategyError(f"the strategy of {self._rules.name} raised {error!r}") from error
 
     def _turn(self, view: TableView) -> Turn:
         results = [

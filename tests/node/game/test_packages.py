@@ -10,6 +10,7 @@ from msgspec.structs import replace
 import netsim
 from consensus.encoding import encode
 from netsim.checkers.references import reference_class
+from node.bots.strategies import strategies_of
 from node.control.commands import Play, parse_line
 from node.errors import OperatorError
 from node.game.definition import PACKAGED
@@ -250,3 +251,22 @@ def test_game_whose_bets_last_for_several_rolls_has_a_manifest():
     )
     assert (line.name, [chips for chips, _ in line.returns]) == ("pass", [1, 2])
     assert sum(int.from_bytes(bitmap, "little") for _, bitmap in line.returns) == 2**21 - 1 - losing
+
+
+def test_push_is_not_shown_as_the_payout(tmp_path):
+    pushing = 'PayLine("field", (Odds(0, 1), None, None, Odds(9, 1)))'
+    source = WHEEL.replace('line("field", Odds(options.odds, 1), 3)', pushing)
+    with installed(write_package(tmp_path, "wheel", source)):
+        assert parse_params("wheel", ())[1].bet_catalog()[-1].pays == "9:1, push"
+
+
+def test_package_brings_its_strategies_and_a_failing_one_has_a_message(tmp_path):
+    strategies = 'strategies={"bad": lambda turn: 1 / 0, "top": lambda t: t.unless_up("field 2")}, '
+    with installed(
+        write_package(tmp_path, "wheel", WHEEL.replace("title=", f"{strategies}title="))
+    ):
+        rules, view = parse_params("wheel", ())[1], replace(TABLE, board=(), game="wheel")
+        bad, top, *_ = (make(rules, 0) for make in strategies_of("wheel").values())
+        assert top(replace(view, me=0, players=(replace(TABLE.own, bets=()),))) == ("field 2",)
+        with pytest.raises(OperatorError, match="strategy of wheel raised ZeroDivisionError"):
+            bad(view)

@@ -103,7 +103,7 @@ def test_example_is_installed_simulated_played_and_removed(environment, reader, 
     environment.install(project)
     for name in "Anna", "Carla":
         reader.add_player(name)
-    assert re.search(r"limits +5-500", reader.run("Anna", rules))
+    assert re.search(r"limits +1-500", reader.run("Anna", rules))
     assert (
         len(re.findall(r":1 +2.7027 %", reader.run("Anna", odds))) == 42
     )  # Each bet loses 1/37 of its stake.
@@ -142,14 +142,14 @@ def test_example_is_installed_simulated_played_and_removed(environment, reader, 
     page.get_by_text("More", exact=True).click()
     page.get_by_role("radio", name="Roulette").check()
     page.get_by_role("button", name="Create table").click()
-    expect(page.locator("#lobby")).to_contain_text("Roulette")
+    expect(page.locator("#lobby")).to_contain_text(re.compile(r"Roulette.*\b1\D+500"))
     page.get_by_role("button", name="Start").click()
     expect(page.locator("#bet-red")).to_be_visible()
 
     environment.pip("uninstall", "--yes", "roulette")
     assert reader.run("Anna", "bitcraps standings") == standings
-    assert "game not installed" in reader.run("Anna", "bitcraps tables")
-    assert "needs the game roulette 1.0.0" in reader.run("Anna", "bitcraps status")
+    assert "needs roulette 1.0.0" in reader.run("Anna", "bitcraps tables")
+    assert "roulette, exactly as in version 1.0.0" in reader.run("Anna", "bitcraps status")
     assert f"1 is {pocket}" in reader.run("Anna", "bitcraps log show")
     assert "1 roll checked" in reader.run("Anna", "bitcraps verify", code=2)
     assert f"is {pocket}," in reader.run("Anna", "bitcraps verify roll.proof", code=2)
@@ -179,6 +179,20 @@ def test_computer_with_another_edition_is_told_before_it_joins(reader, seats):
     joined.read("[Tt]ype `sit`")
 
 
+def test_next_game_after_an_update_has_the_new_edition_and_the_old_options(reader):
+    reader.add_player("Updater", "wheel", WHEEL)
+    host = reader.start("Updater", "bitcraps host --game wheel --seats 1 --rule odds=15")
+    host.read("[Tt]ype `sit`")
+    host.process.terminate()
+    host.process.wait()
+    shutil.rmtree(packages := reader.directory / "Updater-packages")
+    write_package(packages, "wheel", WHEEL.replace("Odds(2, 1)", "Odds(3, 2)"), version="1.1")
+    reader.start("Updater", "bitcraps host --seats 1").read(
+        "wheel 1.0, but version 1.1 .*--new-game"
+    )
+    reader.start("Updater", "bitcraps host --seats 1 --new-game").read("Rules: wheel, .*odds=15")
+
+
 def test_player_is_told_of_a_next_game_that_is_not_installed(reader):
     reader.add_player("Owner", "wheel", WHEEL)
     reader.add_player("Friend")
@@ -200,11 +214,11 @@ def test_names_of_a_game_stay_text_and_mean_nothing_to_craps(reader, visit):
     felt = phone.locator("#felt")
     expect(felt).to_contain_text("<img src=x onerror=alert(1)>")
     expect(felt.locator("h2")).to_have_text(["Total", "Constructor", "Simple bets"])
-    for bet, chips in ("come-5", 6), ("table", 6), ("field", 5):
+    for bet, chips in ("come-5", 4), ("table", 4), ("field", 5):
         phone.locator(f"#bet-{bet}").click()
         expect(phone.locator(f"#bet-{bet}.has-chips .chips")).to_contain_text(str(chips))
     name = roll_on_phone(phone, "#bet-place-1", "Draw")
-    won = {"<b>one</b>": 10, "two & two": 0, "=five()": 54, "Jackpot!": 90}[name] - 22
+    won = {"<b>one</b>": 10, "two & two": 0, "=five()": 36, "Jackpot!": 90}[name] - 18
     expect(phone.locator("#hint")).to_contain_text(f"You {'won' if won > 0 else 'lost'} {abs(won)}")
     expect(phone.locator("#table :is(img, #headline b)")).to_have_count(0)
 

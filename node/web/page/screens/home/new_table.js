@@ -170,7 +170,12 @@ function choosePreset(preset) {
   const kept = Object.entries(values.rules).filter(
     ([name]) => KEPT_RULES.includes(name) && form.rules[preset].some((rule) => rule.name === name),
   );
+  const hadOwnLimits = chosenPreset().limits.length > 0;
   update({ preset, rules: Object.fromEntries(kept) });
+  // A game from a package has its own limits, which the other games do not inherit.
+  const { limits } = chosenPreset();
+  const [min = form.defaults.min_bet, max = form.defaults.max_bet] = limits;
+  if (limits.length || hadOwnLimits) update({ min_bet: String(min), max_bet: String(max) });
   revealRules(isUnusual);
 }
 
