@@ -18,6 +18,7 @@ from netsim.tiers.node.run import NodeTierRun
 from node.game.operations import CreateSession
 from node.runtime.runtime import ProtocolRuntime
 from tests.harness.craps_cluster import CRAPS
+from transport.broker.publish_limit import SLOW_BROKERS
 
 pytestmark = pytest.mark.slow
 
@@ -156,6 +157,24 @@ def test_fast_table_keeps_rolling_and_stays_within_a_limit_of_25_a_second(tmp_pa
     rate, rolls, drops = run_table(tmp_path, 4, 'think = "50ms"', script)
     assert rate > 10
     assert rolls > 0
+    assert drops == 0
+
+
+def test_table_keeps_rolling_with_only_the_slow_relay(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(SLOW_BROKERS, "relay1.invalid", SLOW_BROKERS["broker.emqx.io"])
+
+    async def script(run: NodeTierRun) -> tuple[int, int]:
+        run.relays.brokers[0].stop()
+        run.relays.brokers[1].conditions = BrokerConditions(rate=8)
+        rolls = ledger(run).tally.rolls
+        await trio.sleep(20)
+        return ledger(run).tally.rolls - rolls, run.relays.counters()["relay_rate_drops"]
+
+    rolls, drops = run_table(tmp_path, 4, 'think = "1s"', script)
+    print(f"{rolls} rolls")
+    assert rolls >= 3
     assert drops == 0
 
 
