@@ -193,16 +193,21 @@ def prepare(plan: DemoPlan) -> list[NodeProcess]:
     Raises:
         OperatorError: One of the directories is already in use.
     """
-    nodes = []
-    for index, name in enumerate((*plan.names, *plan.joining)):
-        data_dir = DataDir(plan.directory_of(name))
+    data_dirs = {name: DataDir(plan.directory_of(name)) for name in (*plan.names, *plan.joining)}
+    person = b""
+    for name, data_dir in data_dirs.items():
         write_config(data_dir, name, LISTEN)
-        create_keys(data_dir.identity)
-        nodes.append(NodeProcess(name, data_dir, _seat_arguments(plan, index)))
-    return nodes
+        keys = create_keys(data_dir.identity)
+        if name == plan.you:
+            person = keys.identity.public_key
+    return [
+        NodeProcess(name, data_dir, _seat_arguments(plan, index, person))
+        for index, (name, data_dir) in enumerate(data_dirs.items())
+    ]
 
 
-def _seat_arguments(plan: DemoPlan, index: int) -> tuple[str, ...]:
+def _seat_arguments(plan: DemoPlan, index: int, person: bytes) -> tuple[str, ...]:
+    """Return a node's options. `person` is the identity key of the human player, if any."""
     name = (*plan.names, *plan.joining)[index]
     data = ("--data", str(plan.directory_of(name)))
     if name == plan.you:
@@ -211,7 +216,8 @@ def _seat_arguments(plan: DemoPlan, index: int) -> tuple[str, ...]:
     strategies = legal[:DEMO_STRATEGIES]
     limit = () if plan.rolls is None else ("--rolls", str(plan.rolls))
     pace = ("--pace", str(plan.pace_seconds)) if plan.pace_seconds else ()
-    return (*data, "--bot", strategies[index % len(strategies)], *limit, *pace)
+    votes = ("--votes-with", person.hex()) if person else ()
+    return (*data, "--bot", strategies[index % len(strategies)], *limit, *pace, *votes)
 
 
 @asynccontextmanager

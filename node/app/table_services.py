@@ -7,6 +7,7 @@ import msgspec
 import trio
 
 from node.app.listing import Listing
+from node.app.practice_votes import vote_with
 from node.bots.player import Bot
 from node.bots.strategies import find_strategy, is_strategy_file, strategies_of
 from node.bots.strategies.moves import Strategy
@@ -30,11 +31,13 @@ class BotOptions(msgspec.Struct, frozen=True):
         strategy: The name of its strategy, or the path of its file.
         rolls: The number of settled rolls after which it stops betting, or None for no limit.
         pace_seconds: The minimum time between its bets and its roll.
+        votes_with: At a practice table, the identity key of the person whose votes it repeats.
     """
 
     strategy: str
     rolls: int | None = None
     pace_seconds: float = 0
+    votes_with: bytes = b""
 
 
 async def serve_table(node: Node, table: OpenTable, *, bot: BotOptions | None = None) -> None:
@@ -45,6 +48,8 @@ async def serve_table(node: Node, table: OpenTable, *, bot: BotOptions | None = 
     async with trio.open_nursery() as nursery:
         nursery.start_soon(agree_to_offers, Control(node))
         nursery.start_soon(_run_bot, node, table, bot)
+        if bot.votes_with:
+            nursery.start_soon(vote_with, bot.votes_with, table, node.events)
 
 
 async def _run_bot(node: Node, table: OpenTable, options: BotOptions) -> None:

@@ -177,15 +177,22 @@ def _bot_options[R](command: Callable[..., R]) -> Callable[..., R]:
         metavar="SECONDS",
         help="With --bot: seconds to wait between betting and rolling.",
     )
+    @click.option("--votes-with", type=bytes.fromhex, default="", hidden=True)  # For practice bots.
     @wraps(command)
     def with_bot(
-        *args: object, bot: str | None, rolls: int | None, pace: float, **rest: object
+        *args: object,
+        bot: str | None,
+        rolls: int | None,
+        pace: float,
+        votes_with: bytes,
+        **rest: object,
     ) -> R:
         if math.isnan(pace):  # NaN passes click's range check.
             raise click.UsageError("--pace nan is not in the range 0<=x<=3600")
         if bot is None and (rolls is not None or pace):
             raise click.UsageError("--rolls and --pace need a bot: choose one with --bot")
-        return command(*args, bot=None if bot is None else BotOptions(bot, rolls, pace), **rest)
+        options = None if bot is None else BotOptions(bot, rolls, pace, votes_with)
+        return command(*args, bot=options, **rest)
 
     return with_bot
 
