@@ -1,7 +1,7 @@
 """The web page of the player who runs the node: its current screen, and its servers."""
 
 from collections.abc import Sequence
-from typing import Any
+from typing import Any, override
 
 import trio
 from msgspec.structs import replace
@@ -99,11 +99,20 @@ class NodePages:
         """The URL at which phones join: on the group's website if any, else on the guest server."""
         return self.feed.site_link or guest_link(self.feed.shown_address, self.feed.guest_invite)
 
+    @property
+    def served_link(self) -> str:
+        """Like `guest_link`, but "" while the guest server is closed or admits nobody."""
+        return self.guest_link if self.feed.guest_address and self.feed.guest_invite else ""
+
 
 class Owner(Visitor, frozen=True, kw_only=True):
     """The player who runs the node, as a caller of the page's server."""
 
     page: OwnerPage
+
+    @override
+    def phone_link(self) -> str:
+        return self.page.shown.served_link
 
 
 class OwnerPage:

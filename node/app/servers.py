@@ -2,7 +2,7 @@
 
 from contextlib import suppress
 from functools import cached_property, partial
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, override
 
 import msgspec
 import trio
@@ -121,6 +121,10 @@ class LocalCaller(Caller, frozen=True, kw_only=True):
     """A client of the local socket, which is another process of the user who runs the node."""
 
     servers: Servers
+
+    @override
+    def phone_link(self) -> str:
+        return self.servers.page.shown.served_link
 
 
 @ROUTES.add()

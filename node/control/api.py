@@ -45,6 +45,10 @@ class Caller(msgspec.Struct, frozen=True):
     node: Node
     rate: TokenBucket = msgspec.field(default_factory=operation_rate)
 
+    def phone_link(self) -> str:
+        """Return the URL at which the node serves phones now, or "" if it serves none."""
+        return ""
+
     def charge(self, operations: int) -> None:
         """Count operations toward this client's rate limit; raise `OperatorError` if over it."""
         if wait_ms := self.rate.take(operations, monotonic_ms()):

@@ -303,9 +303,19 @@ class InviteReply(msgspec.Struct, frozen=True):
     """This node's invite to the group.
 
     If the group has a web site for phones, `invite` is a URL on that site that contains the invite.
+
+    An unattended server seats only phones. It gives their link in `phone_link`, which is empty
+    while it serves no phones. At any other node, that field is null.
     """
 
     invite: str
+    phone_link: str | None = None
+
+
+async def _invite_reply(caller: Caller) -> InviteReply:
+    group = (await caller.node.driver()).group
+    is_server = caller.node.options.unattended is not None
+    return InviteReply(group.link, caller.phone_link() if is_server else None)
 
 
 @ROUTES.add("GET /invite")
@@ -313,20 +323,20 @@ class GetInvite(Request, frozen=True):
     """Get an invite to this node's group. It leads to whichever game the node is in when used."""
 
     async def handle(self, caller: Caller) -> InviteReply:
-        return InviteReply((await caller.node.driver()).group.link)
+        return await _invite_reply(caller)
 
 
 @ROUTES.add("POST /invite/reset")
 class ResetInvite(Request, frozen=True):
     """Replace this node's invite and its QR code, so that earlier ones stop working.
 
-    Players that this node already knows can still join without the new invite.
+    Players that this node already knows can still join without the new invite. An unattended
+    server knows nobody, so there the old link only keeps the seats of the running game.
     """
 
     async def handle(self, caller: Caller) -> InviteReply:
-        group = (await caller.node.driver()).group
-        group.reset_links()
-        return InviteReply(group.link)
+        (await caller.node.driver()).group.reset_links()
+        return await _invite_reply(caller)
 
 
 @ROUTES.add("POST /app/start", body=ALL_FIELDS)

@@ -21,6 +21,7 @@ from node.control.requests import (
     GetLobby,
     GetStandings,
     GetStatus,
+    InviteReply,
     LeaveTable,
     LetBack,
     RemovePlayer,
@@ -43,6 +44,10 @@ _ADDRESS_TEXTS: dict[AddressState, str] = {
     "blocked": "No phone may join {} here. If your computer votes, it votes to remove the others.",
     "limited": "Phones may ask to join {} again.",
 }
+_INVITE_NOTE = "Send this invite to your friends, for `bitcraps join`."
+_LINK_NOTE = "Players open this link on their phones."
+_OLD_INVITE_NOTE = "The old invite now works only for those who have played with you."
+_OLD_LINK_NOTE = "The old link admits nobody now. Phones that have a seat can finish the game."
 
 
 class Answer(msgspec.Struct, frozen=True):
@@ -112,15 +117,17 @@ async def send_request(node: NodeAccess, command: RequestCommand) -> Answer:
     """Carry out a command that needs no view of a table. Raises `OperatorError` if refused."""
     match command:
         case GetInvite():
-            invite = (await node.call(command)).invite
-            note = "Send this invite to your friends, for `bitcraps join`."
-            return Answer(verbatim=f"{invite}\n", note=note)
+            reply = await node.call(command)
+            note = _LINK_NOTE if reply.phone_link else _INVITE_NOTE
+            return Answer(verbatim=f"{_link_to_share(reply)}\n", note=note)
         case ResetInvite():
-            invite = (await node.call(command)).invite
-            note = "The old invite now works only for those who have played with you."
-            return Answer(verbatim=f"{invite}\n", note=note)
+            reply = await node.call(command)
+            if reply.phone_link is None:
+                return Answer(verbatim=f"{reply.invite}\n", note=_OLD_INVITE_NOTE)
+            line = reply.phone_link and f"{reply.phone_link}\n"
+            return Answer(verbatim=line, note=_OLD_LINK_NOTE)
         case ShowQrCode():
-            return Answer(verbatim=qr_text((await node.call(GetInvite())).invite))
+            return Answer(verbatim=qr_text(_link_to_share(await node.call(GetInvite()))))
         case ListAddresses():
             view = await node.call(GetLobby()) or await node.view()
             return Answer(lines=addresses_text(view.addresses))
@@ -138,3 +145,10 @@ async def send_request(node: NodeAccess, command: RequestCommand) -> Answer:
         case _:
             await node.call(command)
             return Answer()
+
+
+def _link_to_share(reply: InviteReply) -> str:
+    """Return what a new player needs. Raises `OperatorError` at a server that serves no phones."""
+    if reply.phone_link == "":
+        raise OperatorError("this server is not serving phones now, so it has no link")
+    return reply.phone_link or reply.invite

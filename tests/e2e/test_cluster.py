@@ -5,7 +5,6 @@
 
 from collections import defaultdict
 from pathlib import Path
-from typing import NoReturn
 
 import pytest
 import trio
@@ -19,7 +18,7 @@ from node.network.invite import INVITE_PREFIX, Invite, format_invite
 from node.storage.player import unlock_keys
 from node.storage.table_file import load_table
 from node.views.table import TableView
-from tests.e2e.visitors import guest_address, read_secret, visit
+from tests.e2e.visitors import guest_address, read_secret, visit, without_tls
 from tests.harness.ports import free_ports, on_host_of
 from tests.harness.unattended import SHORT_MATCH
 from tests.node.group.lobbies import KEYS
@@ -32,9 +31,8 @@ from tests.node.simulated_commands import (
     computers,
     read_invite,
 )
-from transport.broker.session import BrokerError
 
-__all__ = ["computers"]
+__all__ = ["computers", "without_tls"]
 
 pytestmark = pytest.mark.slow
 
@@ -124,17 +122,6 @@ class Cluster:
 
     async def next_code(self, name: str) -> str:
         return await read_secret(self.computers.nodes[name])
-
-
-@pytest.fixture(autouse=True)
-def _without_tls(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Fail each check of the public address, because a TLS handshake needs a real thread."""
-
-    async def refuse(_url: object) -> NoReturn:
-        await trio.lowlevel.checkpoint()
-        raise BrokerError("it refused the connection")
-
-    monkeypatch.setattr("node.web.guests.public_check.dial_broker", refuse)
 
 
 @pytest.fixture
@@ -277,8 +264,9 @@ async def test_decisions_at_one_node_take_effect_at_all_also_at_one_that_was_dow
     (address,) = (await cluster.view("D", lambda view: removed(view) == ["Guest 1"])).addresses
     await computers.call("D", DecideAddress(address.address, "blocked"))
     await cluster.view("C", lambda view: len(removed(view)) == 3)
-    await computers.call("D", ResetInvite())
+    link = await computers.type("D", "invite reset")
     (new,) = {await cluster.next_code(name) for name in ALL[1:]}
+    assert link.split()[0] == f"{URL}/#invite={new}"
     if await cluster.start("A") == old:  # Decisions follow the proof of the secret.
         assert await cluster.next_code("A") == new
     await cluster.wait_for_votes(*ALL)

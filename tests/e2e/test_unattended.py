@@ -1,5 +1,6 @@
 """`bitcraps host --unattended`: restarts at each stage, new options, a moved disk."""
 
+import re
 import shutil
 from functools import partial
 from pathlib import Path
@@ -9,21 +10,24 @@ import trio
 from msgspec.structs import replace
 
 from netsim.tiers.node.browser import Json
-from node.control.requests import GetStandings
+from node.control.control_socket import open_control
+from node.control.requests import GetStandings, ResetInvite
 from node.game.params import decode_params
+from node.qr import qr_text
 from node.results.result_store import ResultStore
 from node.results.served_games import make_room
 from node.settings.new_table import TableRequest, table_settings
 from node.storage.config import DataDir, write_config
 from node.storage.table_file import load_table, params_of
-from tests.e2e.visitors import come_and_go, read_secret, visit
+from node.terminal.execute import send_request
+from tests.e2e.visitors import come_and_go, read_secret, visit, without_tls
 from tests.frozen import FROZEN, thaw
 from tests.harness.ports import free_address
 from tests.harness.unattended import SHORT_MATCH, unattended_server
 from tests.node.processes import read_files, run_checked
 from tests.node.simulated_commands import Computers, computers
 
-__all__ = ["computers"]
+__all__ = ["computers", "without_tls"]
 
 pytestmark = [pytest.mark.extended, pytest.mark.slow]
 
@@ -80,6 +84,24 @@ async def test_server_on_a_copy_of_its_directory_starts_another_game(
     shutil.copytree(tmp_path / "Club", tmp_path / "copy")
     assert await serve(computers, *SHORT_MATCH, name="copy") == code
     assert (await visit(computers, "copy", code, 2, finishes=True))["chain"] != stuck["chain"]
+
+
+@pytest.mark.parametrize("options", [(), ("--public-url", "https://127.0.0.1:9")])
+async def test_invite_commands_print_the_phones_link(computers: Computers, options) -> None:
+    code = await serve(computers, *SHORT_MATCH, *options)
+    origin = options[1] if options else "http://"
+    for number in 1, 2:  # In the lobby, and then at the table.
+        shown = await computers.type("Club", "invite")
+        assert shown.startswith(origin)
+        assert re.findall(r"#invite=(\w+)", shown) == [code]
+        link = shown.split()[0]
+        assert qr_text(link).strip() in await computers.type("Club", "invite qr")
+        (new,) = re.findall(r"#invite=(\w+)", await computers.type("Club", "invite reset"))
+        assert code != new == await read_secret(computers.nodes["Club"])
+        await visit(computers, "Club", code := new, number)
+    async with await open_control(computers.data_dir("Club").root) as node:
+        answer = await send_request(node, ResetInvite())
+    assert answer.note.startswith("The old link admits nobody now.")
 
 
 async def test_chosen_group_keeps_its_name(computers: Computers) -> None:

@@ -1,5 +1,8 @@
 """Phones that visit the unattended servers among a test's `Computers`."""
 
+from typing import NoReturn
+
+import pytest
 import trio
 
 from netsim.tiers.node.browser import Json
@@ -8,6 +11,7 @@ from tests.harness.crowd_phones import Code, Guest
 from tests.harness.ports import on_host_of
 from tests.harness.unattended import play_to_the_end, take_seat
 from tests.node.simulated_commands import TIMEOUT_SECONDS, Command, Computers
+from transport.broker.session import BrokerError
 
 
 async def read_secret(server: Command) -> str:
@@ -41,3 +45,14 @@ async def come_and_go(code: Code, number: int, *, finishes: bool = False) -> Jso
                 await play_to_the_end(guest)
             nursery.cancel_scope.cancel()
     return view
+
+
+@pytest.fixture(autouse=True)
+def without_tls(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Fail each check of the public address, because a TLS handshake needs a real thread."""
+
+    async def refuse(_url: object) -> NoReturn:
+        await trio.lowlevel.checkpoint()
+        raise BrokerError("it refused the connection")
+
+    monkeypatch.setattr("node.web.guests.public_check.dial_broker", refuse)
