@@ -77,7 +77,9 @@ export async function approveComputers(keys) {
     await post("computers/approve", { keys: keys.slice(start, start + APPROVED_KEYS_MAX) });
 }
 
-export const votesNeeded = () => (game.validators.length > 1 ? t("panels.confirm.votes") : "");
+/** Practice bots vote as their player does. */
+export const votesNeeded = () =>
+  game.validators.length > 1 && !app?.practice ? t("panels.confirm.votes") : "";
 
 export async function endGame() {
   const question = game.view.match ? "endMatch" : "end";

@@ -43,7 +43,8 @@ export async function openInvite() {
 }
 
 async function resetLink() {
-  if (!(await ask("reset"))) return;
+  const isServer = game?.view.has_one_operator || app.lobby?.phone_start?.is_automatic;
+  if (!(await ask(isServer ? "resetServer" : "reset"))) return;
   state.reply = (await post("invite/reset")) ?? state.reply;
   await checkPublicAddress();
 }
