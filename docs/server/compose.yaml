@@ -12,6 +12,7 @@ services:
     volumes:
       - data:/var/lib/bitcraps
     read_only: true
+    tmpfs: [/tmp] # Problem reports are put together there.
     cap_drop: [ALL]
     security_opt: ["no-new-privileges:true"]
     restart: unless-stopped

@@ -1,8 +1,9 @@
 """Run a command under the restrictions of the server's systemd unit, and a few more.
 
 Usage, as root of a mount namespace: `python -m tests.node.cli.confine COMMAND...`. The command has
-no capabilities, no entry in /etc/passwd, no /sys and no machine id. It can write only to `DATA`.
-The container's restrictions are a subset of these.
+no capabilities, no entry in /etc/passwd, no /sys and no machine id. It can write only to `DATA`,
+and to /tmp if both the unit and the container provide it. The container's restrictions are a subset
+of these.
 """
 
 import ctypes
@@ -44,17 +45,25 @@ def _system_calls(group: str) -> Iterator[str]:
         yield from _system_calls(name) if name.startswith("@") else (name,)
 
 
+def _writable_folders() -> list[str]:
+    compose = UNIT.with_name("compose.yaml").read_text("utf-8")
+    has_tmp = unit_values("PrivateTmp") == ["yes"] and re.search(r"(?m)^ +tmpfs: \[/tmp]", compose)
+    return [DATA, "/tmp"] if has_tmp else [DATA]
+
+
 def _restrict_files() -> None:
     libc = ctypes.CDLL(None)
     assert libc.unshare(_NEW_MOUNTS) == 0
     subprocess.run(["mount", "--make-rprivate", "/"], check=True)
-    subprocess.run(["mount", "--bind", DATA, DATA], check=True)
+    for folder in (writable := _writable_folders()):
+        subprocess.run(["mount", "--rbind", folder, folder], check=True)
     subprocess.run(["mount", "-t", "proc", "-o", "subset=pid", "proc", "/proc"], check=True)
     subprocess.run(["mount", "-t", "tmpfs", "tmpfs", "/sys"], check=True)
     if Path("/etc/machine-id").exists():
         subprocess.run(["mount", "--bind", os.devnull, "/etc/machine-id"], check=True)
     lock, unlock = (_READ_ONLY, 0), (0, _READ_ONLY)
-    for path, flags, change in ("/", _RECURSIVE, lock), (DATA, 0, unlock), ("/proc", 0, unlock):
+    unlocked = ((folder, 0, unlock) for folder in (*writable, "/proc"))
+    for path, flags, change in ("/", _RECURSIVE, lock), *unlocked:
         attributes = (ctypes.c_uint64 * 4)(*change)
         size = ctypes.c_size_t(ctypes.sizeof(attributes))
         assert libc.syscall(_MOUNT_SETATTR, -1, path.encode(), flags, attributes, size) == 0

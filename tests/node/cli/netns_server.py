@@ -12,9 +12,11 @@ import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
+from io import BytesIO
 from pathlib import Path
 from typing import override
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
+from zipfile import ZipFile
 
 from playwright.sync_api import sync_playwright
 
@@ -127,6 +129,15 @@ def take_a_seat(link: str) -> None:
         ask_for_seat(phone, "Gus").locator("button.offer-card").first.wait_for()
 
 
+def problem_report(output: str) -> ZipFile:
+    """Download the report from the owner's page, whose link is in `output`."""
+    ((origin, token),) = re.findall(r"(http://127\.0\.0\.1:\d+)/#(\S+)", output)
+    headers = {"Authorization": f"Bearer {token}"}
+    request = Request(f"{origin}/api/v1/app/problem-report", headers=headers)
+    with urlopen(request, timeout=TIMEOUT_SECONDS) as reply:
+        return ZipFile(BytesIO(reply.read()))
+
+
 def shared_command() -> tuple[list[str], dict[str, str]]:
     """Return the arguments and variables of the unit, which must be those of the container too."""
     _, *arguments = shlex.split(unit_values("ExecStart")[0])
@@ -149,8 +160,9 @@ def check_host(machine: Machine) -> None:
         machine.read(f"{URL} cannot be reached")
         with machine.proxy():
             machine.read(f"{URL} works")
-            assert "http://127.0.0.1:" in machine.run(*BITCRAPS, "play", "--page").stderr
+            page = machine.run(*BITCRAPS, "play", "--page").stderr
             take_a_seat(link)
+            assert problem_report(page).namelist()
             wait_until(lambda: machine.run(*health_check).returncode == 0)
             connect_network()
             for command, text in ("status", "Gus"), ("log", "quorum"), ("doctor", "192.168.50.2"):
