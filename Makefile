@@ -7,7 +7,7 @@ BIN := $(VENV)/bin
 PIP := $(BIN)/python -m pip --disable-pip-version-check --quiet
 PYTEST := $(BIN)/python -m pytest -q
 
-.PHONY: demo test test-all test-extended test-fast test-windows test-dist test-bluetooth programs generated page watch check coverage screenshots docs dist clean
+.PHONY: demo test test-all test-extended test-fast test-windows test-dist test-bluetooth test-server-guide programs generated page watch check coverage screenshots docs dist clean
 
 demo: $(VENV)/.runtime
 	$(BIN)/bitcraps demo
@@ -54,6 +54,10 @@ test-windows: programs $(VENV)/.wine
 # Games over two real versions of BlueZ, in virtual machines. Needs root. `ARGS` goes to pytest.
 test-bluetooth: $(VENV)/.test
 	$(BIN)/python -m tests.bluetooth_lab $(ARGS)
+
+# The server guide's steps for systemd, in containers with a minimal Debian. Needs root, and downloads.
+test-server-guide: $(VENV)/.test
+	$(BIN)/python -m tests.server_guide $(ARGS)
 
 # Rewrites every generated and golden file. It uses one process, because some tests share a file.
 generated: $(VENV)/.dev
@@ -143,6 +147,7 @@ release-faults: $(VENV)/.dev
 release-systems: $(VENV)/.dev
 	$(MAKE) test-windows ARGS="-n logical --dist worksteal -m 'not simulation' $(WINDOWS_TESTS)"
 	$(MAKE) test-windows ARGS=--mixed-table
+	$(MAKE) test-server-guide
 	$(MAKE) test-dist
 	$(BIN)/python -m bench.startup --runs 9 --standalone dist/bitcraps-linux-x86_64
 

@@ -1,11 +1,11 @@
 # A table that runs unattended. The build context is the top of the repository.
-FROM python:3.14-slim AS build
+FROM python:3.15-slim AS build
 COPY . /src
 RUN python -m venv /opt/bitcraps \
     && /opt/bitcraps/bin/pip install --no-cache-dir --require-hashes -r /src/requirements.lock \
     && /opt/bitcraps/bin/pip install --no-cache-dir "/src[metrics]"
 
-FROM python:3.14-slim
+FROM python:3.15-slim
 COPY --from=build /opt/bitcraps /opt/bitcraps
 RUN install -d -o 10001 -g 10001 -m 700 /var/lib/bitcraps
 # The user has no entry in /etc/passwd, so USER supplies the node's nickname.
