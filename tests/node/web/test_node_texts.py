@@ -2,12 +2,15 @@
 
 import pytest
 from msgspec.structs import replace
-from playwright.sync_api import Page, expect
+from playwright.sync_api import BrowserContext, Page, expect
 
 from node.texts import Text
 from node.views.table import MotionView
 from node.web.state.app_state import AppState
-from tests.node.web.staged_tables import FULL_TABLE, LOBBY, Open, show
+from node.web.state.feed import game_page_state
+from tests.node.web.languages import prefer
+from tests.node.web.staged_matches import RULES, TARGET
+from tests.node.web.staged_tables import FULL_TABLE, LOBBY, Open, send_event, show
 
 __all__ = ["show"]
 
@@ -52,3 +55,28 @@ def test_viewer_comes_first_among_the_voters(show: Open) -> None:
     motion = MotionView(kind="end_game", approvers=(1, 0, 2), needed=4)
     page = show(replace(FULL_TABLE, motions=(motion,)))
     expect(page.get_by_text("You, Ben and Carla voted to end the game")).to_be_visible()
+
+
+@pytest.mark.parametrize(
+    ("language", "paused", "house"),
+    [
+        ("en", "The host paused", "Only the host’s computer keeps the ledger"),
+        ("de", "Dein Host hat", "von deinem Host führt Buch und würfelt. Dein Host könnte"),
+        ("es", "Tu anfitrión pausó", "Solo el PC de tu anfitrión lleva"),
+        ("ja", "ホストが一時停止", "ホストのPCだけが"),
+    ],
+)
+def test_only_the_own_node_that_does_not_play_is_called_the_host(
+    show: Open, context: BrowserContext, language: str, paused: str, house: str
+) -> None:
+    prefer(context, language)
+    page = show(TARGET, RULES, "?view=big-screen")
+    view = replace(TARGET, paused=True, paused_by="root (table)")
+    state = game_page_state(RULES, view)
+    send_event(page, "table", replace(state, host="Ben (table)"))
+    expect(page.locator("#headline")).to_contain_text("root")
+    send_event(page, "table", replace(state, host="root (table)"))
+    expect(page.locator("#headline")).to_contain_text(paused)
+    script = """async () =>
+      (await import("/lib/format.js")).aboutMember("table.trust.house.text", "root (table)")"""
+    assert house in page.evaluate(script)

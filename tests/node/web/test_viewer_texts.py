@@ -98,32 +98,6 @@ def test_house_who_has_paused_is_addressed(
     expect(page.locator("#sheet")).to_contain_text(catalog["table.trust.house.text.me"])
 
 
-@pytest.mark.parametrize(
-    ("language", "paused", "house"),
-    [
-        ("en", "The host paused", "Only the host’s computer keeps the ledger"),
-        ("de", "Dein Host hat", "von deinem Host führt Buch und würfelt. Dein Host könnte"),
-        ("es", "Tu anfitrión pausó", "Solo el PC de tu anfitrión lleva"),
-        ("ja", "ホストが一時停止", "ホストのPCだけが"),
-    ],
-)
-@pytest.mark.page_modules
-def test_only_the_own_node_that_does_not_play_is_called_the_host(
-    show: Open, context: BrowserContext, language: str, paused: str, house: str
-) -> None:
-    prefer(context, language)
-    page = show(TARGET, RULES, "?view=big-screen")
-    view = replace(TARGET, paused=True, paused_by="root (table)")
-    state = game_page_state(RULES, view)
-    send_event(page, "table", replace(state, host="Ben (table)"))
-    expect(page.locator("#headline")).to_contain_text("root")
-    send_event(page, "table", replace(state, host="root (table)"))
-    expect(page.locator("#headline")).to_contain_text(paused)
-    script = """async () =>
-      (await import("/lib/format.js")).aboutMember("table.trust.house.text", "root (table)")"""
-    assert house in page.evaluate(script)
-
-
 def test_play_again_says_that_it_drops_the_lock(show: Open) -> None:
     page = show_ending(show(ENDING), {"Anna": 5, "Ben": -5})
     next_game = NextGameView(shown="seen", computers=("Anna",), is_possible=True)
