@@ -167,7 +167,8 @@ class Describer:
                 acked = decode_as(message.payload, AckPayload)
                 return _Contents(f"batch {acked.batch} of {self.validator_name(acked.dealer)}")
             case FrameType.REVEAL:
-                return _Contents(f"shares of roll {decode_as(message.payload, RevealPayload).roll}")
+                revealed = decode_as(message.payload, RevealPayload)
+                return _Contents(f"dice shares for beacon round {revealed.roll}")
             case _:
                 return _Contents("")
 

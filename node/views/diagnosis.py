@@ -20,7 +20,7 @@ from node.game.session import Phase
 from node.game.state import GameState
 from node.replica.membership import OFFENCES, conviction_text, offence_text
 from node.replica.status import ReplicaStatus
-from node.texts import Text, as_clause, join_names
+from node.texts import Text, as_clause, join_names, some_names
 from node.views.wording import plural
 
 CLOCK_SKEW_MS_MIN = 60_000
@@ -595,7 +595,14 @@ def _turn(game: GameState, names: Sequence[str]) -> tuple[int | None, str]:
         shooter = game.shooter(slot)
         if session.phase == Phase.OPEN or shooter is None:
             return shooter, "betting is open, and the dice cannot roll until someone bets"
-        return shooter, f"it is {names[shooter]}'s turn to roll"
+        betting = [
+            names[seat.player]
+            for seat in filter(None, session.seats)
+            if not (seat.ready or seat.stays_ready or seat.sitting_out or seat.riding)
+            if seat.player != shooter
+        ]
+        others = f" (still betting: {some_names(betting)})" if betting else ""
+        return shooter, f"it is {names[shooter]}'s turn to roll{others}"
     return None, "nobody is playing, and anyone can sit down"
 
 

@@ -6,6 +6,7 @@ from operator import eq
 import pytest
 
 from consensus.protocol.messages import FrameType
+from node.texts import join_names
 from node.game.operations import Ready, Roll, SetPaused
 from node.views.diagnosis import Cause, Diagnosis, explain
 from tests.harness.craps_cluster import CrapsCluster
@@ -69,7 +70,9 @@ def test_healthy_table_reports_waiting_for_a_player(table: CrapsCluster) -> None
     table.submit(shooter(table), *table._next_operations(shooter(table)))
     table.settle()
     name = f"player {shooter(table)}"
-    assert diagnose(table).player == f"waiting for a player: it is {name}'s turn to roll"
+    others = join_names([f"player {slot}" for slot in range(4) if slot != shooter(table)])
+    turn = f"it is {name}'s turn to roll (still betting: {others})"
+    assert diagnose(table).player == f"waiting for a player: {turn}"
     assert diagnose(table).slots == (shooter(table),)
 
 
