@@ -6,8 +6,8 @@ from operator import eq
 import pytest
 
 from consensus.protocol.messages import FrameType
-from node.texts import join_names
 from node.game.operations import Ready, Roll, SetPaused
+from node.texts import join_names
 from node.views.diagnosis import Cause, Diagnosis, explain
 from tests.harness.craps_cluster import CrapsCluster
 
@@ -209,8 +209,10 @@ def test_idle_table_reports_offline_validators_needed_for_quorum(table: CrapsClu
     first_diagnosis = diagnose(table, non_shooters[1])
     name = f"player {shooter(table)}"
     assert first_diagnosis.cause is Cause.PLAYERS
+    others = join_names([f"player {slot}" for slot in range(4) if slot != shooter(table)])
     assert first_diagnosis.player == (
-        f"waiting for {name}, who is not connected to this node: it is {name}'s turn to roll"
+        f"waiting for {name}, who is not connected to this node: it is {name}'s turn to roll "
+        f"(still betting: {others})"
     )
     table.network.crash(non_shooters[0])
     diagnosis = diagnose(table, non_shooters[1])

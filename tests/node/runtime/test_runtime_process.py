@@ -113,8 +113,11 @@ def parse_logfmt(line: str) -> dict[str, str]:
 @pytest.mark.parametrize(
     "text", ["", "a\nlevel=CRITICAL\r", 'x" y="', "a=b", "C:\\", "\x1b\x85\u2028", "\udc80", "5% é"]
 )
-def test_every_line_is_logfmt_and_keeps_its_values(tmp_path: Path, text: str) -> None:
-    logger = logging.Logger("a library")  # noqa: LOG001  (pytest must not capture a surrogate)
+def test_every_line_is_logfmt_and_keeps_its_values(
+    tmp_path: Path, text: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(logging.root, "handlers", [])  # pytest must not capture a surrogate.
+    logger = logging.Logger("a library")  # noqa: LOG001
     with logging_to(tmp_path):
         logger.addHandler(logging.getLogger("node").handlers[-1])
         logger.info("link up name=%s peer=%d", text, 1)
