@@ -102,7 +102,7 @@ def test_table_is_run_by_clicks_alone(visit: Visit, computers: Computers) -> Non
     shows(anna, "Ben voted to remove Dev 1 of 2")
     press(anna, "Agree")
     confirm(anna, "Remove")
-    shows(phone, "removed you")
+    shows(phone, "You have been removed")
 
     computers["Carla"][0].kill()
     shows(anna, "2 of 3 computers connected")
