@@ -77,7 +77,7 @@ def test_invalid_request_is_refused_and_never_listed() -> None:
 
 
 @pytest.mark.parametrize("guest", [0, 1])
-@pytest.mark.parametrize("obstacle", ["closed", "locked", "removed this seat", "removed you"])
+@pytest.mark.parametrize("obstacle", ["closed", "locked", "been removed", "removed you"])
 def test_table_that_cannot_admit_a_key_refuses_it_even_if_it_waits_already(
     ann: Approver, obstacle: str, guest: int
 ) -> None:
