@@ -27,7 +27,7 @@ from transport.base import Address, parse_address
 _STRATEGY_NAMES = tuple(dict.fromkeys(name for game in BUILT_IN for name in strategies_of(game)))
 _LOG_LEVELS = {"info": logging.INFO, "debug": logging.DEBUG}
 OPTION_SECTIONS = {
-    "Options for bots": ("bot", "rolls", "pace"),
+    "Options for bots": ("bot", "rolls", "pace", "votes_with"),
     "Options for operators": (
         "listen", "public", "page_port", "relays", "stun", "site", "no_vote", "admit_all",
         "public_url", "proxies", "seats_per_address", "standby", "exit_on_eof", "metrics",
@@ -177,7 +177,13 @@ def _bot_options[R](command: Callable[..., R]) -> Callable[..., R]:
         metavar="SECONDS",
         help="With --bot: seconds to wait between betting and rolling.",
     )
-    @click.option("--votes-with", type=bytes.fromhex, default="", hidden=True)  # For practice bots.
+    @click.option(
+        "--votes-with",
+        type=bytes.fromhex,
+        default="",
+        metavar="KEY",
+        help="Let the bot repeat the votes of the player with this identity key, as in practice.",
+    )
     @wraps(command)
     def with_bot(
         *args: object,
