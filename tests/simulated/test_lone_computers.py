@@ -57,7 +57,7 @@ def test_removed_computer_is_told_so_and_is_not_offered_continue(
     with deterministic_environment(1):
         text = trio.run(read_screen, clock=MockClock(autojump_threshold=0))
     assert run.violation is None
-    assert ("you have been removed" if nodes == 4 else "removed you") in text
+    assert ("You have been removed" if nodes == 4 else "removed you") in text
 
 
 def test_sole_host_does_not_dial_the_table_that_it_advertises(tmp_path: Path) -> None:
