@@ -117,7 +117,7 @@ def test_options_for_bots_and_operators_have_sections_of_their_own(name: str) ->
         for section in re.split(r"\nOptions(?: for bots| for operators)?:\n", text)
     )
     assert {"--data", "--page", "--guests"} <= set(players)
-    assert bots == ["--bot", "--rolls", "--pace"]
+    assert bots == ["--bot", "--rolls", "--pace", "--votes-with"]
     assert {"--metrics", "--exit-on-eof", "--relay"} <= set(operators) - set(players)
 
 
