@@ -9,6 +9,7 @@ from typing import Any, TypeAlias
 
 import click
 
+from netsim.cli import cli as netsim_commands
 from node.cli.main import COMMAND_GROUPS, commands
 from node.cli.run_options import NodeCommand
 
@@ -32,7 +33,7 @@ PYTHON_MODULES = {
 
 
 def command_reference() -> Iterator[str]:
-    """Yield the paragraphs that describe every `bitcraps` command and option."""
+    """Yield the paragraphs that describe every command and option of both programs."""
     yield "# Command options"
     yield (
         "This page is generated from the same text as `bitcraps COMMAND --help`. "
@@ -44,6 +45,10 @@ def command_reference() -> Iterator[str]:
         yield f"## {title}"
         for name in names:
             yield from _command(commands.commands[name], name, root)
+    yield "## Simulator"
+    root = click.Context(netsim_commands, info_name="netsim")
+    for name, command in sorted(netsim_commands.commands.items()):
+        yield from _command(command, name, root)
 
 
 def _command(command: click.Command, name: str, parent: click.Context) -> Iterator[str]:

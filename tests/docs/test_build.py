@@ -15,6 +15,7 @@ def test_command_reference_has_every_command_and_subcommand_with_options() -> No
     paragraphs = list(command_reference())
     for name in (*commands.commands, "log explain"):
         assert f"### bitcraps {name}" in paragraphs
+    assert "### netsim sweep" in paragraphs
     assert "`--no-browser`\n: Only print the link." in paragraphs
 
 

@@ -9,6 +9,7 @@ import json
 import re
 import textwrap
 import typing
+from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import suppress
 
@@ -29,9 +30,9 @@ from netsim.scenario.parse import parse_scenario
 from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from netsim.scenario.targets import EVENTS, FRAME_KINDS
-from node.game.craps.bets import CrapsBet
 
 LINE_CHARS = 120
+KEY_HEADER = ("Key", "Type", "Default", "Meaning")
 TIME_TYPES: Mapping[type, tuple[str, str]] = {
     Duration: (
         "duration",
@@ -52,12 +53,20 @@ TIME_TYPES: Mapping[type, tuple[str, str]] = {
     ),
 }
 """The name and the syntax of each type of time."""
+NAMED_RANGES = {
+    "number from 0 to 1": "fraction",
+    "integer from 0 to 1,000,000,000": "count",
+    "integer from 0 to 63": "index",
+}
+"""The ranges that many keys have, and the name by which the reference calls each."""
+SHARED_KINDS_MIN = 3
+"""A key that this many kinds of fault have in common is described only once."""
 HEADER = """\
 # netsim reference
 
 <!-- Generated from the code. To update it: make generated -->
 
-This page lists everything that a scenario can contain, and every name that `netsim` prints. To get started, follow
+This page lists everything that a scenario can contain, and the names that `netsim` prints. To get started, follow
 [Your first simulation](../tutorials/first-simulation.md). The [simulator guide](../netsim.md) explains how the parts
 work together, and [Extend netsim](../how-to/extend-netsim.md) shows how to add strategies, invariants and behaviors."""  # noqa: E501  (documents have longer lines)
 
@@ -92,23 +101,16 @@ def generate_reference() -> str:
 
 
 def _commands() -> Iterator[str]:
+    yield _wrap(
+        "`netsim COMMAND --help` lists every option of a command, and so does the "
+        "[documentation site](../how-to/write-documentation.md#the-documentation-site)."
+    )
+    rows = []
     for name, command in sorted(cli.commands.items()):
-        context = click.Context(command)
-        usage = [word for word in command.collect_usage_pieces(context) if word != "[OPTIONS]"]
-        yield f"### `{' '.join(('netsim', name, *usage))}`"
-        yield from _paragraphs(name, command.help)
-        options = [each for each in command.params if isinstance(each, click.Option)]
-        if options:
-            yield _table(("Option", "Meaning"), map(_option_row, options))
-
-
-def _option_row(option: click.Option) -> tuple[str, str]:
-    value = option.metavar or option.type.name.split()[0].upper()
-    if isinstance(option.type, click.Choice):
-        value = "|".join(option.type.choices)
-    usage = option.opts[0] if option.is_flag else f"{option.opts[0]} {value}"
-    default = f" The default is `{option.default}`." if option.show_default else ""
-    return f"`{usage}`", f"{option.help}{default}" if option.help else ""
+        pieces = command.collect_usage_pieces(click.Context(command))
+        usage = " ".join(("netsim", name, *(word for word in pieces if word != "[OPTIONS]")))
+        rows.append((f"`{usage}`", " ".join(_paragraphs(name, command.help)[0].split())))
+    yield _table(("Command", "Purpose"), rows)
 
 
 def _scenario_keys() -> Iterator[str]:
@@ -117,8 +119,9 @@ def _scenario_keys() -> Iterator[str]:
         "from 0. The simulator rejects an unknown key, an invalid value, or a feature that the "
         "[tier](../netsim.md#choose-a-tier) lacks, and prints the line number and the reason."
     )
-    yield "Times are strings of the following types:"
-    yield _table(("Type", "Syntax"), TIME_TYPES.values())
+    yield "The tables use the following types, of which the times are strings:"
+    ranges = [(name, _sentence(f"any {meaning}")) for meaning, name in NAMED_RANGES.items()]
+    yield _table(("Type", "Syntax"), [*ranges, *TIME_TYPES.values()])
     sections: dict[str, type[msgspec.Struct]] = {}
     top_level = []
     for field in _fields(s.Scenario):
@@ -138,38 +141,36 @@ def _scenario_keys() -> Iterator[str]:
         summary = " ".join(first.split()).partition(": ")[2]  # The heading names the section.
         yield from (_wrap(_sentence(summary)), *rest, key_table(section))
         if section is s.TopologySection:
-            yield _wrap(f"The cities are {', '.join(f'`{city}`' for city in CITIES)}.")
+            yield _wrap(f"The cities are {_names(CITIES)}.")
         elif section is s.ScriptedOperation:
-            kinds = (f"{bet.value} {bet.name.lower().replace('_', '-')}" for bet in CrapsBet)
-            yield _wrap(f"The kinds of [bets](../craps.md) are: {', '.join(kinds)}.")
+            yield "The protocol lists the [kinds of bet](../protocol/games.md#craps-bets)."
 
 
 def _faults() -> Iterator[str]:
     kinds = {str(kind.__struct_config__.tag): kind for kind in typing.get_args(s.AnyFault)}
     common = [*_fields(s.Fault), *(field for field in _fields(s.Pause) if field.name == "nodes")]
-    yield "Each `[[fault]]` entry needs a `kind`:"
-    yield _table(
-        ("Kind", "Tiers", "Effect"),
-        (
-            (_link(f"`{tag}`"), ", ".join(_tiers_of(tag)), _summary(kind))
-            for tag, kind in kinds.items()
-        ),
+    uses = Counter(row for kind in kinds.values() for row in _key_rows(kind))
+    shared = _key_rows(s.Pause, common)
+    shared += [row for row, n in uses.items() if n >= SHARED_KINDS_MIN and row not in shared]
+    links = ", ".join(_link(f"`{tag}`") for tag in kinds)
+    yield _wrap(f"Each `[[fault]]` entry needs a `kind`, which is one of {links}.")
+    yield _wrap(
+        "Every kind takes the keys up to `tables` in this table. The section of a kind says "
+        "which of the other shared keys it takes, and in which tiers it works."
     )
-    yield "The kinds share these keys:"
-    yield key_table(s.Pause, common)
+    yield _table(KEY_HEADER, shared)
     for tag, kind in kinds.items():
         yield f"### `{tag}`"
         yield from _paragraphs(tag, kind.__doc__)
-        fields = _fields(kind)
-        notes = []
-        if any(field.name == "nodes" for field in fields):
-            notes.append("Select the targets with `nodes`.")
+        rows = [row for row in _key_rows(kind) if row not in _key_rows(s.Pause, _fields(s.Fault))]
+        notes = [f"Tiers: {', '.join(_tiers_of(tag))}."]
+        if keys := [row[0] for row in rows if row in shared]:
+            notes.append(f"Shared keys: {', '.join(keys)}.")
         if kind.counts_as_faulty:
-            notes.append("They count toward the limit `faulty` under [`[nodes]`](#nodes).")
-        if notes:
-            yield " ".join(notes)
-        if own := [field for field in fields if field not in common]:
-            yield key_table(kind, own)
+            notes.append("The nodes count as [`faulty`](#nodes).")
+        yield _wrap(" ".join(notes))
+        if own := [row for row in rows if row not in shared]:
+            yield _table(KEY_HEADER, own)
     yield "### Events"
     yield _wrap(
         "The key `on` accepts these events. Each happens once, when the first node that is not "
@@ -193,8 +194,7 @@ def _faults() -> Iterator[str]:
         "[Aim a fault](../netsim.md#aim-a-fault) has examples."
     )
     yield "### Kinds of frame"
-    names = ", ".join(f"`{name}`" for name in FRAME_KINDS)
-    yield _wrap(f"The key `frames` accepts {names}. The first three are votes.")
+    yield _wrap(f"The key `frames` accepts {_names(FRAME_KINDS)}. The first three are votes.")
 
 
 def _tiers_of(tag: str) -> Iterator[str]:
@@ -232,28 +232,26 @@ def _invariants() -> Iterator[str]:
 def _counters() -> Iterator[str]:
     yield _wrap(
         "A run prints the counters that are not zero, summed over its tables. To require one, list "
-        "it in [`[expect]`](#expect). The node and process tiers keep only some of them."
+        "it in [`[expect]`](#expect). The node and process tiers keep only some of them. "
+        "Each [button](#buttons) has a counter too."
     )
-    names = sorted(COUNTERS)
+    names = sorted(name for name in COUNTERS if not name.endswith("_clicks"))
     yield _table(("Counter", "What it counts"), ((f"`{name}`", COUNTERS[name]) for name in names))
 
 
 def _builtin_scenarios() -> Iterator[str]:
-    yield "`netsim run NAME` runs one of these scenarios, and `netsim show NAME` prints its file."
-    scenarios = {name: load_scenario(name) for name in list_builtin_scenarios()}
+    yield _wrap(
+        "`netsim list` describes each of these scenarios, `netsim run NAME` runs one, and "
+        "`netsim show NAME` prints its file."
+    )
+    tiers = {name: load_scenario(name).tier for name in list_builtin_scenarios()}
     yield _table(
-        ("Name", "Tier", "Nodes", "Duration", "Description"),
+        ("Tier", "Scenarios"),
         (
-            (f"`{name}`", each.tier, _node_counts(each), str(each.duration), each.description)
-            for name, each in scenarios.items()
+            (tier, _names(name for name in tiers if tiers[name] == tier))
+            for tier in typing.get_args(s.Tier)
         ),
     )
-
-
-def _node_counts(scenario: s.Scenario) -> str:
-    sizes = scenario.swarm.table_sizes or (scenario.table_size,)
-    counts = (size * scenario.table_count for size in (min(sizes), max(sizes)))
-    return " to ".join(f"{count:,}" for count in dict.fromkeys(counts))
 
 
 # Keys.
@@ -261,24 +259,27 @@ def _node_counts(scenario: s.Scenario) -> str:
 
 def key_table(section: type[msgspec.Struct], fields: Sequence[types.Field] | None = None) -> str:
     """Return the table of a section's keys, or only of `fields`. See `generate_reference`."""
+    return _table(KEY_HEADER, _key_rows(section, fields))
+
+
+def _key_rows(
+    section: type[msgspec.Struct], fields: Sequence[types.Field] | None = None
+) -> list[tuple[str, str, str, str]]:
     names = {field.name for field in _fields(section)}
     if unknown := _attributes(section).keys() - names:
         raise ValueError(f"{section.__name__} describes keys that it lacks: {sorted(unknown)}")
     meanings = {
         name: text for base in reversed(section.__mro__) for name, text in _attributes(base).items()
     }
-    return _table(
-        ("Key", "Type", "Default", "Meaning"),
+    return [
         (
-            (
-                f"`{field.encode_name}`",
-                _type_name(field.type),
-                _default(field),
-                meanings.get(field.name, ""),
-            )
-            for field in fields or _fields(section)
-        ),
-    )
+            f"`{field.encode_name}`",
+            _type_name(field.type),
+            _default(field),
+            meanings.get(field.name, ""),
+        )
+        for field in fields or _fields(section)
+    ]
 
 
 def _fields(section: type[msgspec.Struct]) -> Sequence[types.Field]:
@@ -310,6 +311,7 @@ def _type_name(info: types.Type) -> str:
             name = f"string of up to {limit} characters" if limit else "string"
         case types.IntType() | types.FloatType():
             name = _number_name(info)
+            name = NAMED_RANGES.get(name, name)
         case types.LiteralType(values=values):
             *others, last = (f"`{json.dumps(value)}`" for value in values)
             name = f"{', '.join(others)} or {last}" if others else last
@@ -327,7 +329,7 @@ def _type_name(info: types.Type) -> str:
 
 
 def _plural(info: types.Type) -> str:
-    return re.sub(r"^\w+", r"\g<0>s", _type_name(info))
+    return re.sub(r"^\w+", r"\g<0>s", _type_name(info)).replace("indexs", "indexes")
 
 
 def _number_name(info: types.IntType | types.FloatType) -> str:
@@ -351,6 +353,10 @@ def _paragraphs(name: str, docstring: str | None) -> list[str]:
 
 def _summary(owner: type) -> str:
     return " ".join(_paragraphs(owner.__name__, owner.__doc__)[0].split())
+
+
+def _names(names: Iterable[str]) -> str:
+    return ", ".join(f"`{name}`" for name in names)
 
 
 def _sentence(text: str) -> str:
