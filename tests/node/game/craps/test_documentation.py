@@ -28,10 +28,14 @@ def options_table() -> Iterator[str]:
 
 
 def bets_table() -> Iterator[str]:
-    """Yield the Markdown table of all default bets. Bets that differ only in name share a row."""
+    """Yield the Markdown table of all default bets. Bets that differ only in name share a row.
+
+    A row does not repeat the rule of the row above.
+    """
     yield "| Bet | Pays | House edge | Exact edge | Chance to win | Average rolls | How it works |"
     yield "|---|---|---|---|---|---|---|"
     rows = analyze(CrapsRules(CrapsParams()))
+    previous_rule = ""
     for (pays, edge, win, rolls, rule), group in groupby(
         sorted(rows, key=_sort_key(rows)), _group_key
     ):
@@ -40,7 +44,9 @@ def bets_table() -> Iterator[str]:
         chance = f"{float(Fraction(win)) * 100:.2f} %"
         exact_edge = edge if len(edge) <= FRACTION_CHARS_MAX else "…"
         duration = f"{float(Fraction(rolls)):.2f}"
-        yield f"| {names} | {pays} | {percent} | {exact_edge} | {chance} | {duration} | {rule} |"
+        how = "the same" if rule == previous_rule else rule
+        previous_rule = rule
+        yield f"| {names} | {pays} | {percent} | {exact_edge} | {chance} | {duration} | {how} |"
 
 
 def _group_key(row: OddsRow) -> tuple[str, ...]:
