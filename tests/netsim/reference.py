@@ -170,7 +170,7 @@ def _faults() -> Iterator[str]:
             notes.append("The nodes count as [`faulty`](#nodes).")
         yield _wrap(" ".join(notes))
         if own := [row for row in rows if row not in shared]:
-            yield _table(KEY_HEADER, own)
+            yield _key_list(own)
     yield "### Events"
     yield _wrap(
         "The key `on` accepts these events. Each happens once, when the first node that is not "
@@ -233,9 +233,15 @@ def _counters() -> Iterator[str]:
     yield _wrap(
         "A run prints the counters that are not zero, summed over its tables. To require one, list "
         "it in [`[expect]`](#expect). The node and process tiers keep only some of them. "
-        "Each [button](#buttons) has a counter too."
+        "Each [button](#buttons) has a counter too, and so have the [events](#events) "
+        f"{_names(name for name in EVENTS if name in COUNTERS)}. A counter whose name ends in "
+        "`_checked` says how often the simulator has checked that subject."
     )
-    names = sorted(name for name in COUNTERS if not name.endswith("_clicks"))
+    names = sorted(
+        name
+        for name in COUNTERS.keys() - EVENTS.keys()
+        if not name.endswith(("_clicks", "_checked"))
+    )
     yield _table(("Counter", "What it counts"), ((f"`{name}`", COUNTERS[name]) for name in names))
 
 
@@ -260,6 +266,17 @@ def _builtin_scenarios() -> Iterator[str]:
 def key_table(section: type[msgspec.Struct], fields: Sequence[types.Field] | None = None) -> str:
     """Return the table of a section's keys, or only of `fields`. See `generate_reference`."""
     return _table(KEY_HEADER, _key_rows(section, fields))
+
+
+def _key_list(rows: Iterable[tuple[str, str, str, str]]) -> str:
+    """Return the keys as a list, because most faults have too few keys for a table."""
+    items = []
+    for key, kind, default, meaning in rows:
+        if not meaning:
+            raise ValueError(f"{key} has no description")
+        note = f"default {default}" if default.startswith("`") else default
+        items.append(f"- {key} ({kind}; {note}): {meaning}")
+    return "\n".join(items)
 
 
 def _key_rows(

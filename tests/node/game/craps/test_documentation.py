@@ -16,7 +16,6 @@ from node.game.odds import OddsRow, analyze
 from node.settings.table_rules import parse_params
 
 RULES_DOC = Path(__file__).parents[4] / "docs" / "craps.md"
-FRACTION_CHARS_MAX = 15
 
 
 def options_table() -> Iterator[str]:
@@ -32,21 +31,20 @@ def bets_table() -> Iterator[str]:
 
     A row does not repeat the rule of the row above.
     """
-    yield "| Bet | Pays | House edge | Exact edge | Chance to win | Average rolls | How it works |"
-    yield "|---|---|---|---|---|---|---|"
+    yield "| Bet | Pays | House edge | Chance to win | Average rolls | How it works |"
+    yield "|---|---|---|---|---|---|"
     rows = analyze(CrapsRules(CrapsParams()))
     previous_rule = ""
     for (pays, edge, win, rolls, rule), group in groupby(
         sorted(rows, key=_sort_key(rows)), _group_key
     ):
         names = _join_names([row.bet for row in group])
-        percent = f"{float(Fraction(edge)) * 100:.2f} %"
-        chance = f"{float(Fraction(win)) * 100:.2f} %"
-        exact_edge = edge if len(edge) <= FRACTION_CHARS_MAX else "…"
+        percent = f"{float(Fraction(edge)) * 100:.2f}%"
+        chance = f"{float(Fraction(win)) * 100:.2f}%"
         duration = f"{float(Fraction(rolls)):.2f}"
         how = "the same" if rule == previous_rule else rule
         previous_rule = rule
-        yield f"| {names} | {pays} | {percent} | {exact_edge} | {chance} | {duration} | {how} |"
+        yield f"| {names} | {pays} | {percent} | {chance} | {duration} | {how} |"
 
 
 def _group_key(row: OddsRow) -> tuple[str, ...]:
