@@ -19,6 +19,7 @@ import trio
 
 from node.control.api import Caller, Handled, Route, decoding, reply_type
 from node.control.control import NodeAccess
+from node.control.json_limits import check_json_limits
 from node.control.local_socket import connect_local, serve_local
 from node.errors import ErrorCode, NodeEndedError, NoTableError, OperatorError
 from node.runtime.events import EVENTS, Event, EventsDropped, EventSource
@@ -146,7 +147,10 @@ class _ServerConnection:
         request_id = 0
         try:
             with decoding():
-                request_id = msgspec.json.decode(data, type=_Numbered).id
+                try:
+                    request_id = msgspec.json.decode(data, type=_Numbered).id
+                finally:  # Its error replaces the decoder's, and has the request's id if possible.
+                    check_json_limits(data)
                 line = msgspec.json.decode(data, type=_Line)
             if line.do == Watch.__name__:
                 await self._watch(line)

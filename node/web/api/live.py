@@ -19,6 +19,7 @@ import trio
 from msgspec.structs import replace
 
 from node.control.api import Route, decoding
+from node.control.json_limits import check_json_limits
 from node.errors import ErrorCode, OperatorError
 from node.texts import text_of
 from node.views.crowd import RAIL_PLAYERS
@@ -355,6 +356,7 @@ class LiveSession:
     async def _handle(self, text: bytes, nursery: trio.Nursery) -> None:
         """Start on one message. Raises `OperatorError` to end the socket."""
         with decoding("message"):
+            check_json_limits(text)
             head = msgspec.json.decode(text, type=_Head)
             hello = msgspec.json.decode(text, type=Hello) if head.type == "hello" else None
         if hello is not None:

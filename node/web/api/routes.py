@@ -18,6 +18,7 @@ import msgspec
 from msgspec.structs import replace
 
 from node.control.api import ALL_FIELDS, Callers, Route, decoding
+from node.control.json_limits import check_json_limits
 from node.errors import UNEXPECTED_ERROR, ErrorCode, OperatorError
 from node.network.invite import guest_link
 from node.network.site_link import API_VERSION
@@ -130,6 +131,7 @@ class BaseServer(ABC):
             return error_response(error.code, error.wording, headers)
 
     async def _route(self, request: HttpRequest, visitor: Visitor) -> Response:
+        _check_length("path", request.path)
         path = request.path.removeprefix(API)
         matches = {
             route.method: (route, parameters)
@@ -232,6 +234,7 @@ def _fields_of(route: Route, parameters: dict[str, str], body: bytes) -> dict[st
             with decoding(f"parameter {name}={parameters[name][:40]!r}"):
                 fields[name] = msgspec.convert(parameters[name], field.type, strict=False)
     with decoding():
+        check_json_limits(body)
         if route.body == ALL_FIELDS:
             return msgspec.json.decode(body or b"{}", type=dict[str, object])
         if route.body and body:  # Without it, the required field is missing.
@@ -245,9 +248,13 @@ def query_parameters(request: HttpRequest) -> dict[str, str]:
     Raises:
         OperatorError: The query has more than `QUERY_CHARS_MAX` characters.
     """
-    if (size := len(request.query)) > QUERY_CHARS_MAX:
+    _check_length("query", request.query)
+    return dict(parse_qsl(request.query, keep_blank_values=True))
+
+
+def _check_length(name: str, part_of_url: str) -> None:
+    if (size := len(part_of_url)) > QUERY_CHARS_MAX:
         raise OperatorError(
-            f"the query has {size} characters, but the limit is {QUERY_CHARS_MAX}",
+            f"the {name} has {size} characters, but the limit is {QUERY_CHARS_MAX}",
             ErrorCode.INVALID,
         )
-    return dict(parse_qsl(request.query, keep_blank_values=True))

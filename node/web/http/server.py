@@ -32,7 +32,7 @@ from node.web.http.channel import Channel
 from node.web.http.websocket import READ_BYTES, WRITE_TIMEOUT_SECONDS, HandshakeError, WebSocket
 from transport.accepting import BatchListener
 from transport.base import Address
-from transport.http import http_connection
+from transport.http import HEAD_BYTES_MAX, http_connection
 
 log = logging.getLogger(__name__)
 
@@ -354,6 +354,9 @@ class _Connection:
             }
             if "transfer-encoding" in headers:  # Tiny chunks take long to parse.
                 raise _RefusedError(411, "send the body with a Content-Length, not in chunks")
+            if (size := int(headers.get("content-length", 0))) > BODY_BYTES_MAX:
+                text = f"the body has {size} bytes, but the limit is {BODY_BYTES_MAX}"
+                raise _RefusedError(413, text)
             path, _, query = head.target.decode("ascii").partition("?")
             request = HttpRequest(
                 method=head.method.decode("ascii"), path=path, query=query, headers=headers,
@@ -364,8 +367,6 @@ class _Connection:
             body = bytearray()
             while isinstance(data := await self._next_event(timeout), h11.Data):
                 body += data.data
-                if len(body) > BODY_BYTES_MAX:
-                    raise _RefusedError(413, f"request body exceeds {BODY_BYTES_MAX} bytes")
             if not isinstance(data, h11.EndOfMessage):
                 return None
             return msgspec.structs.replace(request, body=bytes(body))
@@ -392,7 +393,10 @@ class _Connection:
         try:
             return self._http.next_event()
         except h11.RemoteProtocolError as error:
-            raise _RefusedError(error.error_status_hint, "malformed request") from None
+            status, text = error.error_status_hint, "malformed request"
+            if status == HTTPStatus.REQUEST_HEADER_FIELDS_TOO_LARGE:
+                text = f"the URL and the headers exceed the limit of {HEAD_BYTES_MAX} bytes"
+            raise _RefusedError(status, text) from None
 
     async def _send_response(self, response: Response, further: Headers = ()) -> None:
         headers = response.headers + further

@@ -27,7 +27,14 @@ from node.control.control_socket import (
     query_node,
 )
 from node.control.local_socket import connect_local, serve_local
-from node.control.requests import OPERATIONS_MAX, CloseTable, GetStatus, RemovePlayer, ResetInvite
+from node.control.requests import (
+    OPERATIONS_MAX,
+    CloseTable,
+    GetStatus,
+    GetView,
+    RemovePlayer,
+    ResetInvite,
+)
 from node.errors import (
     NodeEndedError,
     NoTableError,
@@ -258,7 +265,9 @@ async def test_missing_data_directory_raises_operator_error(tmp_path: Path) -> N
         (b'{"do":"GetView","extra":1}', "unknown field `extra`"),
         (b'{"do":"GetView","with":{"extra":1}}', "unknown field `extra`"),
         (b'{"do":"Watch","with":{"only":["Dance"]}}', "unknown event 'Dance'"),
-        (b'{"do":"GetView","with":{"a":' + b"[" * 100_000 + b"}}", "invalid request"),
+        (b'{"do":"GetView","with":{"a":' + b"[" * 100_000 + b"}}", "the limit of 32 levels"),
+        (b'{"do":"GetView","with":{"since":' + b"9" * 5_000 + b"}}", "the limit of 32 digits"),
+        (b'{"do":"GetView","id":1e999}', "the limit of 32 digits"),
         (b'{"do":"Submit","id":1}', "missing required field `operations`"),
         (b'{"do":"Submit","with":{"operations":[[99,0]]}}', "Invalid value 99"),
         (b'{"do":"Submit","with":{"operations":[[4,0,1,0,-5]]}}', "Expected `int` >= 0"),
@@ -291,6 +300,8 @@ async def test_invalid_request_fails_its_own_call_and_no_other(tmp_path: Path) -
         await trio.testing.wait_all_tasks_blocked()
         with pytest.raises(OperatorError, match="length <= 96"):
             await client.call(RemovePlayer("x" * 97))
+        with pytest.raises(OperatorError, match="the limit of 32 digits"):
+            await client.call(GetView(since=10**40))
         nursery.cancel_scope.cancel()
 
 

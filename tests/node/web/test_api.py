@@ -154,6 +154,15 @@ async def test_unauthorized_and_invalid_requests_get_error_status(anna: Simulate
         assert (await anna.fetch(f"/{path}", body, **headers))[0] == status, (path, headers, body)
 
 
+async def test_body_beyond_a_limit_is_refused_with_that_limit(anna: SimulatedApp) -> None:
+    for body, limit in (
+        (b"[" * 60_000, b"32 levels"),
+        (b'{"op":"bet","bet":"field","amount":%b}' % (b"9" * 5_000), b"32 digits"),
+    ):
+        status, reply = await anna.fetch("/api/v1/operations", body)
+        assert (status, b"the limit of " + limit in reply) == (400, True)
+
+
 @pytest.mark.process
 def test_page_port_that_is_in_use_is_reported_in_one_line(tmp_path: Path) -> None:
     store_table({"Ben": tmp_path})

@@ -146,6 +146,24 @@ async def test_malformed_request_is_rejected_and_server_keeps_serving(
         assert b"200" in await exchange(connect, LAST_GET)
 
 
+@pytest.mark.parametrize(
+    ("headers", "refusal"),
+    [
+        (b"Content-Length: 65537\r\n\r\n", b"the body has 65537 bytes, but the limit is 65536\n"),
+        (b"Content-Length: 99999\r\nExpect: 100-continue\r\n\r\n", b"the limit is 65536\n"),
+        (b"X: " + b"x" * HEAD_BYTES_MAX, b"the headers exceed the limit of 16384 bytes\n"),
+    ],
+    ids=["body", "announced body", "head"],
+)
+async def test_oversized_request_is_refused_with_its_limit_before_the_rest_arrives(
+    headers: bytes, refusal: bytes
+) -> None:
+    async with running_server() as connect:
+        response = await exchange(connect, b"POST / HTTP/1.1\r\nHost: a\r\n" + headers)
+    assert response.startswith(b"HTTP/1.1 4")
+    assert response.endswith(refusal)
+
+
 async def test_websocket_upgrade_request_gets_plain_http_response(
     autojump_clock: trio.abc.Clock,
 ) -> None:
@@ -494,7 +512,8 @@ async def test_bad_message_closes_the_socket_and_takes_little_memory(
             _, peak = tracemalloc.get_traced_memory()
         finally:
             tracemalloc.stop()
-    assert data.endswith(b"\r\n\r\n\x88\x02" + code.to_bytes(2))
+    reason = b"a message may have at most 65536 bytes, in at most 1024 frames" * (code == 1009)
+    assert data.endswith(b"\r\n\r\n\x88%c" % (2 + len(reason)) + code.to_bytes(2) + reason)
     assert peak < 2 << 20
 
 

@@ -318,6 +318,12 @@ async def test_message_that_cannot_be_answered_ends_the_socket(
             await socket.live.receive()
 
 
+async def test_message_with_a_huge_number_is_refused_with_the_limit(host: GuestHost) -> None:
+    async with host.socket() as socket:
+        await socket.live.send({"type": "seat_proof", "id": 1, "chain": "", "slot": 10**40})
+        assert "the limit of 32 digits" in (await socket.next("error"))["error"]
+
+
 @pytest.mark.parametrize("sent", [b"", raw.request("seat_proof", chain="")], ids=["idle", "asks"])
 async def test_socket_without_a_hello_is_shown_nothing_and_is_closed(
     tmp_path: Path, mock_clock: MockClock, sent: bytes
