@@ -32,7 +32,6 @@ from netsim.scenario.sources import list_builtin_scenarios, load_scenario
 from netsim.scenario.targets import EVENTS, FRAME_KINDS
 
 LINE_CHARS = 120
-KEY_HEADER = ("Key", "Type", "Default", "Meaning")
 TIME_TYPES: Mapping[type, tuple[str, str]] = {
     Duration: (
         "duration",
@@ -55,7 +54,7 @@ TIME_TYPES: Mapping[type, tuple[str, str]] = {
 """The name and the syntax of each type of time."""
 NAMED_RANGES = {
     "number from 0 to 1": "fraction",
-    "integer from 0 to 1,000,000,000": "count",
+    "integer from 0 to 1,000,000,000": "quantity",
     "integer from 0 to 63": "index",
 }
 """The ranges that many keys have, and the name by which the reference calls each."""
@@ -119,7 +118,7 @@ def _scenario_keys() -> Iterator[str]:
         "from 0. The simulator rejects an unknown key, an invalid value, or a feature that the "
         "[tier](../netsim.md#choose-a-tier) lacks, and prints the line number and the reason."
     )
-    yield "The tables use the following types, of which the times are strings:"
+    yield "Besides the types of TOML, the keys use these. Times are strings."
     ranges = [(name, _sentence(f"any {meaning}")) for meaning, name in NAMED_RANGES.items()]
     yield _table(("Type", "Syntax"), [*ranges, *TIME_TYPES.values()])
     sections: dict[str, type[msgspec.Struct]] = {}
@@ -134,12 +133,12 @@ def _scenario_keys() -> Iterator[str]:
                 top_level.append(field)
     yield "### Top level"
     yield "These keys must come before the first section."
-    yield key_table(s.Scenario, top_level)
+    yield key_list(s.Scenario, top_level)
     for heading, section in sections.items():
         yield f"### `{heading}`"
         first, *rest = _paragraphs(heading, section.__doc__)
         summary = " ".join(first.split()).partition(": ")[2]  # The heading names the section.
-        yield from (_wrap(_sentence(summary)), *rest, key_table(section))
+        yield from (_wrap(_sentence(summary)), *rest, key_list(section))
         if section is s.TopologySection:
             yield _wrap(f"The cities are {_names(CITIES)}.")
         elif section is s.ScriptedOperation:
@@ -152,13 +151,14 @@ def _faults() -> Iterator[str]:
     uses = Counter(row for kind in kinds.values() for row in _key_rows(kind))
     shared = _key_rows(s.Pause, common)
     shared += [row for row, n in uses.items() if n >= SHARED_KINDS_MIN and row not in shared]
+    link_rows = _key_rows(s.LinkSection)
     links = ", ".join(_link(f"`{tag}`") for tag in kinds)
     yield _wrap(f"Each `[[fault]]` entry needs a `kind`, which is one of {links}.")
     yield _wrap(
-        "Every kind takes the keys up to `tables` in this table. The section of a kind says "
+        "Every kind takes the keys up to `tables` in this list. The section of a kind says "
         "which of the other shared keys it takes, and in which tiers it works."
     )
-    yield _table(KEY_HEADER, shared)
+    yield _list(shared)
     for tag, kind in kinds.items():
         yield f"### `{tag}`"
         yield from _paragraphs(tag, kind.__doc__)
@@ -166,11 +166,13 @@ def _faults() -> Iterator[str]:
         notes = [f"Tiers: {', '.join(_tiers_of(tag))}."]
         if keys := [row[0] for row in rows if row in shared]:
             notes.append(f"Shared keys: {', '.join(keys)}.")
+        if keys := [row[0] for row in rows if row in link_rows]:
+            notes.append(f"Keys as under [`[link]`](#link): {', '.join(keys)}.")
         if kind.counts_as_faulty:
             notes.append("The nodes count as [`faulty`](#nodes).")
         yield _wrap(" ".join(notes))
-        if own := [row for row in rows if row not in shared]:
-            yield _key_list(own)
+        if own := [row for row in rows if row not in (*shared, *link_rows)]:
+            yield _list(own)
     yield "### Events"
     yield _wrap(
         "The key `on` accepts these events. Each happens once, when the first node that is not "
@@ -179,11 +181,11 @@ def _faults() -> Iterator[str]:
     yield _table(("Event", "Meaning"), ((f"`{name}`", text) for name, text in EVENTS.items()))
     yield "### Buttons"
     yield _wrap(
-        "The people of the node tier press these. Each has a counter, such as `play_again_clicks`. "
-        "`whims` under `[workload]` accepts those of the second table."
+        "Each button of the node tier has a counter, such as `play_again_clicks` for `play-again`. "
+        f"The simulated people press these when a screen calls for it: {_names(USUAL_BUTTONS)}."
     )
-    for title, buttons in ("Button", USUAL_BUTTONS), ("Whim", WHIMS):
-        yield _table((title, "Meaning"), ((f"`{name}`", text) for name, text in buttons.items()))
+    yield "They press the following only if `whims` under `[workload]` lists them:"
+    yield _table(("Whim", "Meaning"), ((f"`{name}`", text) for name, text in WHIMS.items()))
     yield "### Roles"
     yield _wrap(
         "The key `nodes` accepts the `leader` of the newest view, the `next-leader` after it, and "
@@ -263,19 +265,19 @@ def _builtin_scenarios() -> Iterator[str]:
 # Keys.
 
 
-def key_table(section: type[msgspec.Struct], fields: Sequence[types.Field] | None = None) -> str:
-    """Return the table of a section's keys, or only of `fields`. See `generate_reference`."""
-    return _table(KEY_HEADER, _key_rows(section, fields))
+def key_list(section: type[msgspec.Struct], fields: Sequence[types.Field] | None = None) -> str:
+    """Return the list of a section's keys, or only of `fields`. See `generate_reference`."""
+    return _list(_key_rows(section, fields))
 
 
-def _key_list(rows: Iterable[tuple[str, str, str, str]]) -> str:
-    """Return the keys as a list, because most faults have too few keys for a table."""
+def _list(rows: Iterable[tuple[str, str, str, str]]) -> str:
+    """Return a list item for each key, with its type, default and meaning."""
     items = []
     for key, kind, default, meaning in rows:
         if not meaning:
             raise ValueError(f"{key} has no description")
         note = f"default {default}" if default.startswith("`") else default
-        items.append(f"- {key} ({kind}; {note}): {meaning}")
+        items.append(_wrap(f"- {key} ({kind}; {note}): {meaning}", indent="  "))
     return "\n".join(items)
 
 
@@ -380,9 +382,11 @@ def _sentence(text: str) -> str:
     return text and f"{text[0].upper()}{text[1:].removesuffix('.')}."
 
 
-def _wrap(text: str) -> str:
+def _wrap(text: str, indent: str = "") -> str:
     words = " ".join(text.split())
-    return textwrap.fill(words, LINE_CHARS, break_long_words=False, break_on_hyphens=False)
+    return textwrap.fill(
+        words, LINE_CHARS, subsequent_indent=indent, break_long_words=False, break_on_hyphens=False
+    )
 
 
 def _link(heading: str) -> str:

@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from netsim.cli import EXIT_USAGE, cli
 from netsim.scenario.sources import list_builtin_scenarios, load_scenario
-from tests.netsim.reference import generate_reference, key_table
+from tests.netsim.reference import generate_reference, key_list
 
 REFERENCE = Path(__file__).parents[2] / "docs/reference/netsim.md"
 
@@ -33,7 +33,7 @@ def test_key_without_a_description_is_rejected() -> None:
         new: bool = False
 
     with pytest.raises(ValueError, match="`new` has no description"):
-        key_table(Section)
+        key_list(Section)
 
 
 def test_description_of_a_removed_key_is_rejected() -> None:
@@ -45,7 +45,7 @@ def test_description_of_a_removed_key_is_rejected() -> None:
         """
 
     with pytest.raises(ValueError, match=r"describes keys that it lacks: \['old'\]"):
-        key_table(Section)
+        key_list(Section)
 
 
 @pytest.mark.slow
