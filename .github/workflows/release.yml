@@ -20,8 +20,8 @@ jobs:
       matrix:
         include:
           # The file needs a C library that is at least as new as the one on this system, so this
-          # is the oldest image. GitHub retires it in April 2027.
-          - { os: ubuntu-22.04, file: bitcraps-linux-x86_64 }
+          # is the oldest image that GitHub will keep.
+          - { os: ubuntu-24.04, file: bitcraps-linux-x86_64 }
           - { os: windows-latest, file: bitcraps-windows-x86_64.exe }
           - { os: macos-latest, file: bitcraps-macos-arm64 }
     defaults:
@@ -30,11 +30,11 @@ jobs:
     env:
       FILE: ${{ matrix.file }}
     steps:
-      - uses: actions/checkout@08c6903cd8c0fde910a37f88322edcfb5dd907a8 # v5.0.0
+      - uses: actions/checkout@3d3c42e5aac5ba805825da76410c181273ba90b1 # v7.0.1
         with:
           persist-credentials: false
       # No cache, because other workflows could write to it.
-      - uses: actions/setup-python@e797f83bcb11b83ae66e0230d6156d7c80228e7c # v6.0.0
+      - uses: actions/setup-python@6d4fd22b20465ccc0f7354476588e8df7c9ca0e0 # v7.1.0
         with:
           python-version-file: .python-version
       # The commands of `make dist`. Windows has no `make`.
@@ -60,7 +60,7 @@ jobs:
         if: runner.os == 'macOS'
         working-directory: dist
         run: zip --move "$FILE.zip" "$FILE"
-      - uses: actions/upload-artifact@b7c566a772e6b6bfb58ed0dc250532a479d7789f # v6.0.0
+      - uses: actions/upload-artifact@cf430e030ddbb5b0abf93d22962f4752f3646cd9 # v7.0.2
         with:
           name: ${{ matrix.file }}
           path: dist
@@ -74,7 +74,7 @@ jobs:
     permissions:
       contents: write
     steps:
-      - uses: actions/download-artifact@634f93cb2916e3fdff6788551b99b062d0335ce0 # v5.0.0
+      - uses: actions/download-artifact@9000827ccba6bdab643e8b6fd33ac0654aef8333 # v8.0.2
         with:
           merge-multiple: true
       - name: Draft a release with the files, their licenses and their checksums
