@@ -144,12 +144,14 @@ class Dissemination:
         peer_state = self.peers[peer]
         peer_state.view = peer_state.final_view = 0
         self.peers.mark_present(peer_state)
-        peer_state.is_linked = True
+        peer_state.is_linked, peer_state.linked_in_view = True, self._views.view
         peer_state.next_catch_up_ms = 0
         if peer < self._validators.n:
             self.timing.on_new_link(peer)
         self.fetcher.on_link_changed(peer)
         self._request_status(peer, now)
+        if self.timing.is_slow(peer):  # The next retransmission would be seconds away.
+            self._retransmit_votes(peer)
 
     def peer_down(self, peer: ValidatorIndex) -> None:
         """Handle a lost link: stop waiting for blocks or votes from that peer."""
@@ -343,8 +345,10 @@ class Dissemination:
         if missing is not None or self.fetcher.deadline_ms is not None:
             target, final = missing or (None, False)
             leader = self._validators.leader(view - 1)
-            # On a slow link, the missing block is probably on its way from the leader.
-            start_ms = now_ms + self.timing.delta_ms if self.timing.is_slow(leader) else 0
+            # On a slow link, the missing block is probably on its way from the leader, unless the
+            # link has opened only since the block's view began.
+            is_coming = self.timing.is_slow(leader) and self.peers[leader].linked_in_view < view - 1
+            start_ms = now_ms + self.timing.delta_ms if is_coming else 0
             self.fetcher.set_target(target, final=final, leader=leader, start_ms=start_ms)
             request = self.fetcher.next_request(now_ms, self.timing.delta_ms)
             if request is not None:

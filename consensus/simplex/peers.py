@@ -36,6 +36,7 @@ class Peer:
 
     def __init__(self) -> None:
         self.is_linked = True  # assumed until `ConsensusCoordinator.peer_down` is called
+        self.linked_in_view = 0  # this node's view when the current link opened
         self.is_present = False  # it is in `Peers.others`
         self.silent_rounds = 0  # calls of `Peers.expire` since its last message
         self.view = 0

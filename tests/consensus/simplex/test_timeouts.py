@@ -82,6 +82,29 @@ def test_missing_block_is_requested_at_once_unless_its_leader_is_on_a_slow_link(
     assert len(harness.sent_frames(FrameType.GET_BLOCKS)) == 1
 
 
+def test_block_is_requested_at_once_if_the_slow_link_to_its_leader_has_opened_in_its_view() -> None:
+    harness = CoordinatorHarness()
+    leader = harness.validators.leader(1)
+    harness.coordinator.timing.set_slow(leader, is_slow=True)
+    harness.coordinator.peer_up(leader, harness.now)
+    harness.receive_certificate(harness.make_certificate(NOTARIZE, 1, harness.make_block(1).hash))
+    harness.advance()
+    assert [to for to, _ in harness.sent_frames(FrameType.GET_BLOCKS)] == [leader]
+
+
+@pytest.mark.parametrize("is_slow", [False, True])
+def test_new_slow_link_gets_the_votes_that_it_has_missed(*, is_slow: bool) -> None:
+    harness = CoordinatorHarness()
+    harness.receive_proposal(harness.make_block(1))
+    harness.advance()
+    [(_, vote)] = harness.sent_frames(FrameType.VOTE)
+    peer = harness.others[0]
+    harness.coordinator.timing.set_slow(peer, is_slow=is_slow)
+    harness.coordinator.peer_up(peer, harness.now)
+    harness.advance()
+    assert harness.sent_frames(FrameType.VOTE) == ([(peer, vote)] if is_slow else [])
+
+
 @pytest.mark.parametrize("holder_position", range(5))
 def test_block_of_a_slow_leader_is_first_requested_from_a_peer_that_has_voted_to_finalize_it(
     holder_position: int,
