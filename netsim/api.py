@@ -30,12 +30,14 @@ from netsim.runner.sweep_outcome import SweepOutcome, run_and_save
 from netsim.scenario import parse, schema
 from netsim.scenario.counters import EventCounter
 from netsim.scenario.plugin_file import PluginError, read_plugin
+from netsim.scenario.resolve import resolve
 from netsim.scenario.schema import Scenario, ScenarioError
 from netsim.scenario.sources import read_scenario_text
 from netsim.tiers.outcome import FaultRecord, Outcome, Run, Violation, with_saver
 from node.errors import OperatorError, install_hint
 from node.game.craps.bets import CrapsBet
 from node.game.operations import Leave, PassDice, PlaceBet, Ready, Roll, Sit, TakeDown
+from node.storage.toml import NUMBER_DIGITS_MAX
 
 __all__ = [
     "ActiveFault", "Adversary", "Behavior", "Body", "CrapsBet", "EventCounter", "FaultRecord",
@@ -84,6 +86,7 @@ def simulate(scenario: Scenario, seed: int) -> Outcome:
     Raises:
         TypeError: `scenario` is not the result of `load_scenario` or `parse_scenario`.
         ValueError: The seed is not between 0 and 2**63 - 1.
+        ScenarioError: The seed has more than 20,000 faults.
         OperatorError: This operating system cannot run the scenario's tier.
     """
     _check_run("simulate", scenario, seed)
@@ -126,6 +129,7 @@ def sweep(
         raise ValueError("a sweep needs at least one seed")
     for seed in (distinct[0], distinct[-1]) if isinstance(distinct, range) else distinct:
         _check_run("sweep", scenario, seed)
+    resolve(scenario, distinct[0])  # Too many faults are refused before any worker starts.
     if jobs is not None and (jobs < 1 or scheduler):
         raise ValueError("jobs must be at least 1, and does not apply to a Dask cluster")
     if not scheduler:
@@ -189,7 +193,8 @@ def _check_run(function: str, scenario: Scenario, seed: int) -> None:
     if not isinstance(scenario, Scenario):
         raise TypeError(f"{function} needs a loaded scenario; pass load_scenario({scenario!r:.80})")
     if not 0 <= seed <= schema.SEED_MAX:
-        raise ValueError(f"the seed {seed} is not between 0 and {schema.SEED_MAX}")
+        shown = f" {seed}" if abs(seed) < 10**NUMBER_DIGITS_MAX else ""
+        raise ValueError(f"the seed{shown} is not between 0 and {schema.SEED_MAX}")
 
 
 def _prepared(directory: str | os.PathLike[str] | None, argument: str) -> Path | None:

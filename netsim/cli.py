@@ -41,12 +41,14 @@ from netsim.scenario.plugin_file import read_plugin
 from netsim.scenario.replay_token import TOKEN_PATTERN, Token, TokenError, parse_token
 from netsim.scenario.schema import SEED_MAX, Scenario
 from netsim.scenario.sources import list_builtin_scenarios, read_builtin_scenario
+from netsim.scenario.toml_errors import shorten
 from netsim.tiers.outcome import Outcome, Run
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.progress import ProgressLine
 from node.errors import OperatorError
 from node.startup import EXIT_INTERRUPTED
 from node.storage.files import list_directory
+from node.storage.toml import NUMBER_DIGITS_MAX
 from node.system import use_utf8_streams
 from node.views.wording import plural
 
@@ -57,14 +59,27 @@ PRINTED_FAILURES_MAX = 20
 """Limit on printed failures per run. The saved results contain all of them."""
 
 
-_JOBS = click.IntRange(1, 1024)
+class _Number(click.IntRange):
+    """An integer option that names its limit even if the value is too long for `int`."""
+
+    @override
+    def convert(
+        self, value: object, param: click.Parameter | None, ctx: click.Context | None
+    ) -> int:
+        if len(str(value)) > NUMBER_DIGITS_MAX:
+            limit = self.max or f"{NUMBER_DIGITS_MAX} digits"
+            self.fail(f"{value!s:.20}... exceeds the limit of {limit}.", param, ctx)
+        return super().convert(value, param, ctx)
+
+
+_JOBS = _Number(1, 1024)
 _JOBS_HELP = "Worker processes for a scenario with several tables (default: one per core)."
 _plugin_option = click.option(
     "--plugin", "plugins", multiple=True, metavar="FILE", type=click.Path(path_type=Path),
     help="Python file with your own strategies, invariants or player behaviors (repeatable).",
 )  # fmt: skip
 _saved_seed_option = click.option(
-    "--seed", type=click.IntRange(0, SEED_MAX),
+    "--seed", type=_Number(0, SEED_MAX),
     help="Use this seed of a saved sweep, whose directory then takes the place of TOKEN.",
 )  # fmt: skip
 
@@ -207,7 +222,7 @@ def show(name: str) -> None:
 
 @cli.command()
 @click.argument("scenario")
-@click.option("--seed", type=click.IntRange(0, SEED_MAX),
+@click.option("--seed", type=_Number(0, SEED_MAX),
               help="Seed (default: the scenario's seed, or a random one).")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
 @click.option("--runs", type=click.Path(path_type=Path), default=Path("runs"), show_default=True,
@@ -259,8 +274,9 @@ def _parse_time_ms(text: str) -> int:
 @click.argument("token")
 @_saved_seed_option
 @click.option("--until", help="Stop at this time, such as 12s or 800ms; a bare number is seconds.")
-@click.option("--node", type=click.IntRange(0), help="Print the trace events of this node.")
-@click.option("--table", type=int, default=0, help="Table for --node and --record (default: 0).")
+@click.option("--node", type=_Number(0), help="Print the trace events of this node.")
+@click.option("--table", type=_Number(0), default=0,
+              help="Table for --node and --record (default: 0).")  # fmt: skip
 @click.option("--record", type=click.Path(path_type=Path), metavar="DIR",
               help="Save each node's recording and any log, for `bitcraps log DIR`.")  # fmt: skip
 @click.option("--json", "as_json", is_flag=True, help="Print the result as JSON.")
@@ -282,8 +298,10 @@ def replay(  # noqa: PLR0917  (one parameter per option)
     In place of TOKEN, you can give the directory that `netsim run` has saved.
     """
     parsed, maker = _load_token(token, seed, plugins)
-    with _usage_errors(ValueError):
+    try:
         until_ms = None if until is None else _parse_time_ms(until)
+    except ValueError as error:
+        raise _UsageError(shorten(str(error))) from None
     if not 0 <= table < parsed.scenario.table_count:
         raise _UsageError(
             f"there is no table {table}; the last is {parsed.scenario.table_count - 1}"
@@ -389,7 +407,7 @@ def report(path: Path) -> None:
 @cli.command("shrink")
 @click.argument("token")
 @_saved_seed_option
-@click.option("--runs-max", type=click.IntRange(1, 100_000), default=400, show_default=True,
+@click.option("--runs-max", type=_Number(1, 100_000), default=400, show_default=True,
               help="Limit on the number of trial runs.")  # fmt: skip
 @click.option("--out", type=click.Path(path_type=Path), default=Path(), show_default=".",
               help="Directory for the reduced scenario file.")  # fmt: skip

@@ -52,10 +52,11 @@ from netsim.runner.workers import POLL_SECONDS, Responses, Worker, skip_breakpoi
 from netsim.scenario.counters import never_reached
 from netsim.scenario.plugin_file import PluginError
 from netsim.scenario.reachable import reachable_counters
-from netsim.scenario.schema import SEED_MAX, Scenario
+from netsim.scenario.schema import SEED_MAX, Scenario, ScenarioError
 from netsim.scenario.toml_format import format_scenario
 from node import __version__
 from node.errors import OperatorError
+from node.storage.toml import NUMBER_DIGITS_MAX
 from node.views.fairness import chi_square
 
 RERUN_EVERY = 20
@@ -92,6 +93,8 @@ def run_seed(text: str, seed: int, plugins: Mapping[str, str]) -> dict[str, Any]
         outcome, _ = simulate(parse_with_sources(text, plugins), seed)
     except PluginError as error:  # For example, this worker lacks a module that one imports.
         return worker_failure_result(seed, "plugin", f"plugin: in a worker, {error}")
+    except ScenarioError as error:  # This seed has too many faults.
+        return lost_result(seed, str(error))
     return replace(outcome, faults=()).to_dict()  # A long sweep has no room for them.
 
 
@@ -526,11 +529,14 @@ def parse_seeds(text: str) -> range:
     first, dots, last = text.partition("..")
     if not first.isdecimal() or (dots and not last.isdecimal()):
         raise ValueError(f"{text!r} is neither a seed nor a range such as 0..9999")
+    too_large = f"the seeds of a sweep must be below {SEED_MAX}"
+    if max(len(first), len(last)) > NUMBER_DIGITS_MAX:
+        raise ValueError(too_large)
     begin, end = int(first), int(last) if dots else int(first)
     if end < begin:
         raise ValueError(f"{text!r} ends before it begins")
     if end >= SEED_MAX:
-        raise ValueError(f"the seeds of a sweep must be below {SEED_MAX}")
+        raise ValueError(too_large)
     return range(begin, end + 1)
 
 

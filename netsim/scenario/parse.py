@@ -22,6 +22,7 @@ from netsim.scenario.buttons import WHIMS
 from netsim.scenario.plugin_file import PluginFile
 from netsim.scenario.schema import (
     DRAWN_FAULTS_MAX,
+    FAULTS_MAX,
     NETWORK_FAULTS,
     NODES_MAX,
     OWNER_FAULTS,
@@ -417,7 +418,7 @@ def _validate_faults(scenario: Scenario) -> Iterator[tuple[str, str]]:
         if fault.every is not None and fault.every.mean_us < 1_000:
             yield f"{path}.every", f"{fault.every} is less than a millisecond"
         elif (drawn := drawn + _count_expected_faults(scenario, fault)) > DRAWN_FAULTS_MAX:
-            yield path, f"about {drawn:,} faults exceed the limit of {DRAWN_FAULTS_MAX:,}"
+            yield path, f"about {drawn:,} faults exceed the limit of {FAULTS_MAX:,}"
         yield from _validate_nodes(f"{path}.nodes", listed_nodes(fault), table_size)
         if isinstance(fault, BlackHole):
             yield from _validate_nodes(f"{path}.peers", fault.peers, table_size)

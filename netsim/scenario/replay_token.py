@@ -90,8 +90,8 @@ def parse_token(text: str) -> Token:
     for field in plugins:
         if not re.fullmatch(rf"{NAME_PATTERN}\.[0-9a-f]+", field, re.ASCII):
             raise TokenError(f"{field[:80]!r} is not the name and hash of a plug-in")
-    if not seed.isdecimal() or len(seed) > len(str(SEED_MAX)):
-        raise TokenError(f"{seed[:20]!r} is not a seed")
+    if not seed.isdecimal() or len(seed) > len(str(SEED_MAX)) or int(seed) > SEED_MAX:
+        raise TokenError(f"{seed[:20]!r} is not a seed between 0 and {SEED_MAX}")
     return Token(
         scenario=_decode_scenario(scenario_field),
         seed=int(seed),

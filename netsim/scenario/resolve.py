@@ -89,6 +89,9 @@ def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[F
     """Return the result of `resolve`, and a `FaultRequest` for each fault and attack at each table.
 
     Entries that the `[swarm]` section omits for this seed have no request.
+
+    Raises:
+        ScenarioError: The seed has more than `FAULTS_MAX` faults.
     """
     scenario = _apply_swarm(written, seed)
     kept = {type(fault) for fault in scenario.fault}
@@ -118,11 +121,16 @@ def resolve_requests(written: s.Scenario, seed: int) -> tuple[s.Scenario, list[F
             may_lack = is_optional or (isinstance(fault, s.Accomplices) and fault.probability < 1)
             requests.append(request := FaultRequest(name, table, nodes, may_lack))
             at_table = replace(fault, tables=(table,))
-            repetitions = _resolve_repetitions(scenario, at_table, fault_rng, candidates)
-            faults += ((repetition, request) for repetition in repetitions)
-    # Drop the parts of a shifting partition or a swizzled clog that would start after the end.
-    faults = [pair for pair in faults if pair[0].at.first_us <= scenario.duration.us]
-    faults = sorted(faults, key=lambda pair: (pair[0].at.first_us, pair[0].tables))[: s.FAULTS_MAX]
+            for repetition in _resolve_repetitions(scenario, at_table, fault_rng, candidates):
+                # A part of a shifting partition or a swizzled clog may start after the end.
+                if repetition.at.first_us <= scenario.duration.us:
+                    faults.append((repetition, request))
+                if len(faults) > s.FAULTS_MAX:
+                    raise s.ScenarioError(
+                        f"{scenario.name} seed {seed}: its faults exceed the limit of "
+                        f"{s.FAULTS_MAX:,}; use fewer entries or tables, or a longer `every`"
+                    )
+    faults.sort(key=lambda pair: (pair[0].at.first_us, pair[0].tables))
     for index, (_, request) in enumerate(faults):
         request.indexes.append(index)
     liveness = scenario.liveness

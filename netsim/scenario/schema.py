@@ -32,12 +32,12 @@ TABLE_MAX = 64
 ACCOMPLICES_MAX = 6
 """Limit on the computers that cheaters bring to a table, because each one slows the run down."""
 FAULTS_MAX = 20_000
-"""Limit on faults in a resolved scenario. Later faults are dropped; they would add no coverage."""
+"""Limit on the faults of one run, at all tables together. More would add no coverage."""
 DRAWN_FAULTS_MAX = 10 * FAULTS_MAX
 """The most faults that a scenario's fault entries may be expected to generate.
 
-A scenario above this limit is invalid. All faults are generated before the list is cut to
-`FAULTS_MAX`, and generating them takes time and memory.
+The estimate is generous, so below this number only the faults of an actual seed decide whether a
+run exceeds `FAULTS_MAX`.
 """
 
 SCENARIO_CHARS_MAX = 4 << 20

@@ -7,6 +7,10 @@ import msgspec
 from msgspec import inspect
 from msgspec.inspect import Field, LiteralType, StructType, Type, UnionType, VarTupleType
 
+REASON_CHARS_MAX = 2_000
+"""Limit on a message, which may quote a huge value. It leaves room for all valid choices."""
+
+_LONG_WORD = re.compile(r"(\S{80})\S{20,}(\S{10})")
 _HEADER = re.compile(r"\s*(\[\[?)\s*([\w.\-]+)\s*\]")
 _KEY = re.compile(r"\s*[\"']?([\w\-]+(?:\.[\w\-]+)*)[\"']?\s*=")
 _UNKNOWN_FIELD = re.compile(r"Object contains unknown field `(.*)`", re.DOTALL)
@@ -23,7 +27,14 @@ def format_error(text: str, source: str, path: str, reason: str) -> str:
     while enclosing_path not in lines and enclosing_path != "$":
         enclosing_path = enclosing_path[: max(enclosing_path.rfind("."), enclosing_path.rfind("["))]
     key = f" ({path.removeprefix('$.')})" if path != "$" else ""
-    return f"{source}, line {lines[enclosing_path]}: {reason}{key}"
+    return f"{source}, line {lines[enclosing_path]}: {shorten(reason + key)}"
+
+
+def shorten(message: str) -> str:
+    """Leave out the middle of a huge value in a message. The limit often stands at the end."""
+    if len(message) > REASON_CHARS_MAX:
+        message = f"{message[:200]}...{message[-200:]}"
+    return _LONG_WORD.sub(r"\1...\2", message)
 
 
 def _index_lines(text: str) -> dict[str, int]:
