@@ -2,6 +2,7 @@
 
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
+from functools import lru_cache, partial
 from typing import NamedTuple, TypeAlias
 
 from consensus.crypto.signing import Envelope, parse_envelope
@@ -31,13 +32,29 @@ from node.game.receipts import BetResult, BlockResult, RollResult, describe
 from node.game.registry import outcome_name, valid_rules
 from node.game.rules import GameRules
 from node.proofs.receipt import operation_text, operations_of
+from node.replica.membership import Member
 from node.replica.mempool import ActionBody
 from node.replica.replica import Replica
 from node.views.wording import plural, roll_text
 
 HASH_CHARS = 8
 """Hex digits shown of a block hash: enough to distinguish the blocks of one play session."""
+RECENT_MAX = 64
+"""The size of each cache of described votes. Equal votes arrive close together.
+
+This module's caches speed up `log report` and `log show` (see `bench.commands`).
+"""
 BetOperation: TypeAlias = PlaceBet | PlaceBets | Reduce | TakeDown | Working
+FRAME_KINDS = {number.value: number.name.lower() for number in FrameType} | {
+    FrameType.DRAFT.value: "proposal"
+}
+"""The kind of message that each frame type is shown as."""
+
+parse_once = lru_cache(1)(parse_frame)
+"""`parse_frame` for the frame of which both the text and the facts are needed."""
+# A block arrives as a draft and then as a proposal. Few are kept, because a body can be large.
+decode_body = lru_cache(2)(partial(decode_as, schema=Body))
+_decode_header = lru_cache(2)(partial(decode_as, schema=Header))
 
 
 class MessageInfo(NamedTuple):
@@ -70,18 +87,27 @@ class Describer:
         """
         self.heights: dict[bytes, int] = {}
         """The height of each proposed block by hash, because a vote contains only the hash."""
+        self._load_rules = lru_cache(1)(valid_rules)
+        self._members: tuple[Member, ...] = ()
+        self._names: dict[int, str] = {}
+
+    def rules_and_names(self, replica: Replica) -> tuple[GameRules, dict[int, str]]:
+        """Return a replica's rules and its members' names by slot, which rarely change."""
+        membership = replica.final.membership
+        if membership.members is not self._members:
+            self._members, self._names = membership.members, membership.names()
+        return self._load_rules(replica.setup.params), self._names
 
     def message(self, frame: bytes) -> MessageInfo:
         """Describe any frame. One that cannot be decoded has the kind `malformed`."""
         try:
-            frame_type, message = parse_frame(frame)
+            frame_type, message = parse_once(frame)
             text, view, block, digest = self._contents(frame_type, message)
         except DecodeError as error:
             return MessageInfo("malformed", str(error), 0, 0)
         if digest and block:
             self.heights[digest] = block
-        kind = FrameType.PROPOSAL if frame_type is FrameType.DRAFT else frame_type
-        return MessageInfo(kind.name.lower(), text, view, self.heights.get(digest, block))
+        return MessageInfo(FRAME_KINDS[frame_type], text, view, self.heights.get(digest, block))
 
     def play(self, body: Body, result: BlockResult) -> Iterator[tuple[str, int, str]]:
         """Yield (kind, player's slot, text) for each game event in a block.
@@ -92,7 +118,7 @@ class Describer:
         """
         if self.replica is None:
             return
-        rules, names = _rules_and_names(self.replica)
+        rules, names = self.rules_and_names(self.replica)
         bets: dict[int, list[str]] = defaultdict(list)
         for done in operations_of(body, result):
             if isinstance(done.operation, BetOperation):
@@ -124,7 +150,7 @@ class Describer:
             case Envelope():
                 return self._envelope_contents(frame_type, message)
             case Proposal(header, body, _) | Draft(header, body):
-                block, items = decode_as(header, Header), decode_as(body, Body)
+                block, items = _decode_header(header), decode_body(body)
                 counts = (
                     f"{plural(len(items.actions), 'action')}, {plural(len(items.system), 'item')}"
                 )
@@ -155,10 +181,9 @@ class Describer:
     def _envelope_contents(self, frame_type: FrameType, message: Envelope) -> _Contents:
         match frame_type:
             case FrameType.VOTE:
-                vote = parse_vote(message.payload)
-                return _Contents(_vote_text(vote.kind, vote.digest), vote.view, hash=vote.digest)
+                return _vote_contents(message.payload)
             case FrameType.ACTION if self.replica is not None:
-                rules, names = _rules_and_names(self.replica)
+                rules, names = self.rules_and_names(self.replica)
                 operations = decode_as(message.payload, ActionBody).operations
                 return _Contents(
                     ", ".join(operation_text(operation, rules, names) for operation in operations)
@@ -173,8 +198,10 @@ class Describer:
                 return _Contents("")
 
 
-def _rules_and_names(replica: Replica) -> tuple[GameRules, dict[int, str]]:
-    return valid_rules(replica.setup.params), replica.final.membership.names()
+@lru_cache(RECENT_MAX)
+def _vote_contents(payload: bytes) -> _Contents:
+    vote = parse_vote(payload)
+    return _Contents(_vote_text(vote.kind, vote.digest), vote.view, hash=vote.digest)
 
 
 def net_chips(row: BetResult) -> int:

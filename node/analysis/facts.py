@@ -7,6 +7,7 @@ A bet gets its id only when its block is final. All events of one operation ther
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import suppress
+from functools import lru_cache
 from hashlib import blake2b
 from typing import Any, TypeAlias
 
@@ -25,11 +26,17 @@ from consensus.protocol.messages import (
     Proposal,
     VoteKind,
     block_hash,
-    parse_frame,
     parse_vote,
 )
 from consensus.vss.reveal import RevealPayload
-from node.analysis.describer import BetOperation, gains_in, net_chips
+from node.analysis.describer import (
+    RECENT_MAX,
+    BetOperation,
+    decode_body,
+    gains_in,
+    net_chips,
+    parse_once,
+)
 from node.analysis.roster import UNKNOWN_OPERATION, to_operation
 from node.game.operations import bets_of
 from node.game.receipts import Receipt, RollResult, describe
@@ -41,6 +48,7 @@ from node.replica.mempool import AnyOperation
 from node.views.wording import name_at
 
 Facts: TypeAlias = dict[str, Any]
+_AnyAction: TypeAlias = tuple[Uint, list[Any]]
 ACTION_ID_BYTES = 8
 ACTIONS_KEPT_MAX = 100_000
 """More actions than one run has. It bounds the memory of `log show --follow`."""
@@ -90,9 +98,17 @@ class OperationFacts(msgspec.Struct, omit_defaults=True, gc=False):
 Operations: TypeAlias = tuple[OperationFacts, ...]
 
 
+def pack_facts(facts: Facts) -> bytes:
+    """Encode facts for `TimelineEvent.packed_facts`."""
+    return msgspec.msgpack.encode(facts) if facts else b""
+
+
 def action_id(action: bytes) -> str:
     """Return the id of a signed action; raise `DecodeError` if it is no envelope."""
-    envelope = parse_envelope(action)
+    return _id_of(parse_envelope(action))
+
+
+def _id_of(envelope: Envelope) -> str:
     return blake2b(envelope.kid + envelope.payload, digest_size=ACTION_ID_BYTES).hexdigest()
 
 
@@ -181,9 +197,9 @@ class FactFinder:
         self, action: bytes, facts_of: Callable[[AnyOperation | None], OperationFacts]
     ) -> Operations:
         try:
-            envelope, key = parse_envelope(action), action_id(action)
+            key = _id_of(envelope := parse_envelope(action))
             if key not in self._actions:
-                seq, values = decode_as(envelope.payload, tuple[Uint, list[Any]])
+                seq, values = decode_as(envelope.payload, _AnyAction)
                 self._actions[key] = tuple(facts_of(to_operation(value)) for value in values)
                 for position, facts in enumerate(self._actions[key]):
                     facts.action_id, facts.seq, facts.position = key, seq, position
@@ -218,17 +234,19 @@ class FactFinder:
             self._note_receipt(facts, receipt)
         return on_bets
 
-    def message(self, frame: bytes) -> tuple[Facts, Operations]:
-        """Return the facts of a frame, and the operations that it gossips."""
+    def message(self, frame: bytes) -> tuple[bytes, Operations]:
+        """Return the packed facts of a frame, and the operations that it gossips."""
         try:
-            frame_type, message = parse_frame(frame)
+            frame_type, message = parse_once(frame)
+            if frame_type is FrameType.VOTE and isinstance(message, Envelope):
+                return _packed_vote_facts(message.payload), ()
             if isinstance(message, GuestBatch):
-                return {}, tuple(op for each in message.actions for op in self.operations(each))
+                return b"", tuple(op for each in message.actions for op in self.operations(each))
             if frame_type is FrameType.ACTION:
-                return {}, self.operations(frame[1:])
-            return _message_facts(frame_type, message), ()
+                return b"", self.operations(frame[1:])
+            return pack_facts(_message_facts(frame_type, message)), ()
         except DecodeError:
-            return {}, ()
+            return b"", ()
 
     def roll(self, roll: RollResult) -> Facts:
         """Return the dice of a roll, each player's gain, and the result of each affected bet."""
@@ -282,10 +300,7 @@ def _message_facts(frame_type: FrameType, message: Message) -> Facts:
     match message:
         case Proposal(header, body, _) | Draft(header, body):
             is_draft = isinstance(message, Draft)
-            return block_facts(block_hash(header), decode_as(body, Body)) | {"draft": is_draft}
-        case Envelope() if frame_type is FrameType.VOTE:
-            vote = parse_vote(message.payload)
-            return _vote_facts(vote.kind, vote.digest)
+            return block_facts(block_hash(header), decode_body(body)) | {"draft": is_draft}
         case Envelope() if frame_type is FrameType.REVEAL:
             return {"hash": decode_as(message.payload, RevealPayload).close_hash.hex()}
         case Certificate():
@@ -294,6 +309,12 @@ def _message_facts(frame_type: FrameType, message: Message) -> Facts:
             return {"hashes": [block_hash(header).hex() for header, _ in blocks]}
         case _:
             return {}
+
+
+@lru_cache(RECENT_MAX)
+def _packed_vote_facts(payload: bytes) -> bytes:
+    vote = parse_vote(payload)
+    return pack_facts(_vote_facts(vote.kind, vote.digest))
 
 
 def _vote_facts(kind: int, digest: bytes) -> Facts:

@@ -2,7 +2,9 @@
 
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+
+import msgspec
+from msgspec.structs import replace
 
 from node.analysis.event_log import LOST, UNKNOWN, EventLog, TraceEvent
 from node.analysis.html_report import MESSAGES_MAX, Period, Report, TableReport
@@ -12,6 +14,7 @@ from node.analysis.own_warnings import Quote
 from node.analysis.stalls import SharedStall
 from node.analysis.summary import (
     RecordingSummary,
+    SessionSummary,
     count_text,
     gap_line,
     incident_text,
@@ -47,7 +50,7 @@ def report_of_recordings(
     Raises:
         OperatorError: Nothing readable was recorded in that range.
     """
-    session = summarize_session(tables, since_ms, until_ms)
+    session = _without_traffic(summarize_session(tables, since_ms, until_ms))
     reports, notes, count, gaps = {}, [], len(session.tables), list[str]()
     gaps += (line.removeprefix(gap_line("")) for line in session.gaps)
     for number, (table, summary) in enumerate(session.tables, 1):
@@ -74,6 +77,15 @@ def report_of_recordings(
         missing=[*dict.fromkeys(gaps)],
         notes=notes,
     )
+
+
+def _without_traffic(session: SessionSummary) -> SessionSummary:
+    """Drop the timing of each message, which takes much memory and has been analyzed by now."""
+    tables = [
+        (table, replace(summary, table=replace(summary.table, traffic={}, other_traffic=())))
+        for table, summary in session.tables
+    ]
+    return replace(session, tables=tables)
 
 
 def _table_report(
@@ -131,8 +143,7 @@ def _periods(summary: RecordingSummary, start_ms: int, end_ms: int) -> Iterator[
         yield Period(*span(stall), "stall", nodes, stall_text(stall))
 
 
-@dataclass(slots=True)
-class _Message:
+class _Message(msgspec.Struct, gc=False):
     """A message between two nodes, as its sender or its receiver recorded it.
 
     `arrival_ms` is the Unix time of its arrival, or `LOST` or `UNKNOWN`.
@@ -208,19 +219,23 @@ class _TimelineConverter:
         if copies := self._in_flight.get(transmission):
             # A link delivers in order, but the copies that were sent before it came up are lost.
             up_ms = self._link_up_ms.get(transmission[:2], 0)
-            index = next((i for i, copy in enumerate(copies) if copy.event.ms >= up_ms), 0)
+            index = 0
+            if copies[0].event.ms < up_ms:
+                index = next((i for i, copy in enumerate(copies) if copy.event.ms >= up_ms), 0)
             message = copies.pop(index)
+            if not copies:
+                del self._in_flight[transmission]
             message.arrival_ms = max(event.ms, message.event.ms)
         elif not (self._is_recorded(event.peer, event.ms) and self._is_replayed.get(event.peer)):
             self._recent.append(_Message(event, transmission, UNKNOWN))
 
     def _log_oldest_message(self) -> None:
         message = self._recent.popleft()
-        copies = self._in_flight.get(message.transmission, [])
+        copies = self._in_flight.get(message.transmission)
         if copies and copies[0] is message:
             del copies[0]
-        if not copies:
-            self._in_flight.pop(message.transmission, None)
+            if not copies:
+                del self._in_flight[message.transmission]
         event, (sender, receiver, _) = message.event, message.transmission
         at_ms = message.arrival_ms if message.arrival_ms < 0 else self._elapsed(message.arrival_ms)
         contents = event.size, event.text, event.view, event.block

@@ -147,9 +147,15 @@ def _operations(payload: bytes) -> list[AnyOperation | None]:
     return [*map(to_operation, values)]
 
 
+class _Wrapped(Record, frozen=True):
+    """msgspec keeps the schema of a record, but analyzes a bare union again for each value."""
+
+    operation: AnyOperation
+
+
 def to_operation(value: object) -> AnyOperation | None:
     """Convert a decoded value to an operation, or to None if this version has no such one."""
     try:
-        return convert_as(value, AnyOperation)  # type: ignore[arg-type]  # a union
+        return convert_as([value], _Wrapped).operation
     except DecodeError:
         return None

@@ -272,14 +272,20 @@ def _transits(
             if source_end_ms < arrived_ms:  # Queued frames still arrive after the sender gave up.
                 arrived_ms = max(source_end_ms, target.last_frame_ms(sender, arrived_ms))
             ends = (source, (sent.ms, arrived_ms - lead_ms)), (target, (sent_ms, arrived_ms))
-            disk_ms = min(
-                sum(node.blocked_ms(*period) for node, period in ends),
-                WRITES_PER_VOTE * max(node.longest_write_ms(*period) for node, period in ends),
-            )
-            delay_ms = arrived_ms - sent_ms - disk_ms
+            delay_ms = arrived_ms - sent_ms - _disk_ms(ends)
             is_in_order = arrived is not None and arrived.ms == arrived_ms
             transits.append(_Transit(sent.ms, arrived_ms, delay_ms, is_in_order))
     return transits[::-1]
+
+
+def _disk_ms(ends: Sequence[tuple[Traffic, Period]]) -> int:
+    """Return how long slow writes can have delayed a vote, given its transit at each end."""
+    longest_ms = max(
+        [node.longest_write_ms(*period) for node, period in ends if node.slow_syncs], default=0
+    )
+    return longest_ms and min(
+        sum(node.blocked_ms(*period) for node, period in ends), WRITES_PER_VOTE * longest_ms
+    )
 
 
 def _late_periods(

@@ -2,12 +2,14 @@
 
 from bisect import insort
 from collections.abc import Callable, Iterator, Mapping, Sequence
+from functools import lru_cache
 from hashlib import blake2b
+from itertools import batched
 from typing import get_args
-from zlib import compress
+from zlib import compress, decompress
 
 import msgspec
-from msgspec.msgpack import decode, encode
+from msgspec.msgpack import Decoder, decode, encode
 from msgspec.structs import replace
 
 from consensus.crypto.signing import SIGNATURE_BYTES, Domain, KeyId, build_envelope, key_id
@@ -22,8 +24,15 @@ from consensus.protocol.effects import (
 )
 from consensus.protocol.messages import Body, FrameType, VoteKind, frame
 from node.analysis.clocks import RunClock
-from node.analysis.describer import Describer, MessageInfo, roll_summary, short_hash
-from node.analysis.facts import FactFinder, Facts, Operations, block_facts, operations_facts
+from node.analysis.describer import FRAME_KINDS, Describer, MessageInfo, roll_summary, short_hash
+from node.analysis.facts import (
+    FactFinder,
+    Facts,
+    Operations,
+    block_facts,
+    operations_facts,
+    pack_facts,
+)
 from node.analysis.roster import Roster
 from node.analysis.run_cache import RecordedRun
 from node.analysis.sources import (
@@ -38,7 +47,6 @@ from node.analysis.sources import (
 )
 from node.analysis.transcript import BettingClosed, Nullified, SeenBlock, Signed, signed_messages
 from node.game.receipts import BlockResult, describe
-from node.game.registry import valid_rules
 from node.game.rules import GameRules
 from node.recording.entries import TIME_MS_MAX, Input, InputKind
 from node.recording.notes import Logged, Note, decode_note, unpack_slots
@@ -52,6 +60,8 @@ from node.views.columns import max_width, pad
 from node.views.wording import name_at, plural
 
 FRAME_HASH_BYTES = 8
+CHUNK_EVENTS = 1_000
+"""The number of events of a run that are held in memory uncompressed."""
 EVENT_KINDS = (
     *(number.name.lower() for number in FrameType if number is not FrameType.DRAFT),
     "malformed", "start", "link", "submit", "forward", "entropy", "deadline", "end", "error",
@@ -61,14 +71,13 @@ EVENT_KINDS = (
 )  # fmt: skip
 """All event kinds: message types, other inputs of a node, and their results."""
 UNKNOWN_DICE = "settled, with unknown dice"
-_FRAME_KINDS = {number.value: number.name.lower() for number in FrameType}
 _BROADCAST_DOMAINS = frozenset({Domain.VOTE, Domain.ACTION, Domain.REVEAL})
 """The signed messages that a node sends to everybody. Only a replay shows where the others go."""
 _SIGNED_FRAMES = frozenset({*_BROADCAST_DOMAINS, FrameType.PROPOSAL})
 """These frames end with a signature. It identifies them even if the sender's copy is missing."""
 
 
-class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True):
+class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True, array_like=True, gc=False):
     """One event in a node's timeline.
 
     Attributes:
@@ -110,7 +119,7 @@ class TimelineEvent(msgspec.Struct, frozen=True, kw_only=True):
 
     def with_facts(self, facts: Facts) -> TimelineEvent:
         """Return a copy with other `facts`."""
-        return replace(self, packed_facts=encode(facts) if facts else b"")
+        return replace(self, packed_facts=pack_facts(facts))
 
 
 class TimelineBuilder:
@@ -171,7 +180,7 @@ class TimelineBuilder:
         if len(members) != len(self.names) or self.slot is None:
             self.names, self.slot = tuple(member.nickname for member in members), replica.player
             self.name = "?" if self.slot is None else self.names[self.slot]
-        rules = valid_rules(replica.setup.params)
+        rules, _ = self._describer.rules_and_names(replica)
         self._finder.rules, self._finder.names = rules, self.names
         self._finder.slot_of = replica.final.membership.slot_of
         yield from self._input_events(entry)
@@ -186,9 +195,8 @@ class TimelineBuilder:
             yield self._event("deadline", text, view=view).with_facts(facts)
         if entry.error and entry.kind != InputKind.END:
             yield self._event("error", entry.error)
-        signatures = {signed.signature for signed in signed_messages(entry)}
         for effect in step.effects:
-            if isinstance(effect, Send) and _is_new_action(effect.frame, signatures):
+            if isinstance(effect, Send) and _is_new_action(effect.frame, entry):
                 self._finder.signed(effect.frame[1:], knows_refusals=True)
             yield from self._effect_events(effect, replica, rules)
 
@@ -335,7 +343,7 @@ class TimelineBuilder:
         info, number = self._describer.message(data), int.from_bytes(data[:1])
         facts, operations = self._finder.message(data)
         if self._roster and info.kind == "malformed":  # It may be intact in another layout.
-            kind = _FRAME_KINDS.get(number, info.kind).replace("draft", "proposal")
+            kind = FRAME_KINDS.get(number, info.kind)
             info = MessageInfo(kind, "a message that this version cannot read", 0, 0)
         elif self._roster and number == FrameType.ACTION:
             info = info._replace(text=_text_of(operations))
@@ -344,7 +352,7 @@ class TimelineBuilder:
             ms=self._ms, node=self.name, kind=info.kind, direction=direction, peer=peer,
             view=info.view, block=info.block, text=info.text,
             frame_hash=blake2b(identity, digest_size=FRAME_HASH_BYTES).digest(), size=len(data),
-            is_replayed=self._roster is None, packed_facts=encode(facts) if facts else b"",
+            is_replayed=self._roster is None, packed_facts=facts,
             operations=operations, frame=data if self._with_frames else b"",
         )  # fmt: skip
 
@@ -386,8 +394,11 @@ class TimelineBuilder:
                 pass  # Other effects follow from the messages already shown.
 
 
-def _is_new_action(data: bytes, new_signatures: set[bytes]) -> bool:
-    return data[0] == FrameType.ACTION and data[-SIGNATURE_BYTES:] in new_signatures
+def _is_new_action(data: bytes, entry: Input) -> bool:
+    """Return True if a frame is an action that the node has signed for this input."""
+    return data[0] == FrameType.ACTION and any(
+        data.endswith(signed.signature) for signed in signed_messages(entry)
+    )
 
 
 def _text_of(operations: Operations) -> str:
@@ -425,6 +436,9 @@ class EventFilter(msgspec.Struct, frozen=True, kw_only=True):
         )
 
 
+_CHUNK_DECODER = Decoder(list[TimelineEvent])
+
+
 class RunEvents(msgspec.Struct, frozen=True):
     """All timeline events of one run, with the node's slot and the members' names at its end.
 
@@ -433,17 +447,23 @@ class RunEvents(msgspec.Struct, frozen=True):
 
     slot: int | None
     names: tuple[str, ...]
-    events: list[TimelineEvent]
+    chunks: list[bytes]
+    """The events in compressed groups of `CHUNK_EVENTS`."""
     gaps: list[tuple[int, str]]
 
     def select(self, event_filter: EventFilter, clock: RunClock) -> Iterator[TimelineEvent]:
         """Yield the events that match the filter, in order and with corrected times."""
-        corrected = (replace(event, ms=clock.correct(event.ms)) for event in self.events)
-        return (event for event in corrected if event_filter.matches(event, self.names))
+        correct = lru_cache(1)(clock.correct)  # The events of one input have the same time.
+        for chunk in self.chunks:
+            for stored in _CHUNK_DECODER.decode(decompress(chunk)):
+                ms = correct(stored.ms)
+                event = stored if ms == stored.ms else replace(stored, ms=ms)
+                if event_filter.matches(event, self.names):
+                    yield event
 
 
 def encode_run_events(run: RecordedRun, *, with_frames: bool = False) -> bytes:
-    """Replay a run and return its `RunEvents`, encoded and compressed."""
+    """Replay a run and return its encoded `RunEvents`."""
     builder = TimelineBuilder(with_frames=with_frames)
     events: list[TimelineEvent] = []
     gaps = []
@@ -456,7 +476,9 @@ def encode_run_events(run: RecordedRun, *, with_frames: bool = False) -> bytes:
             elif not isinstance(item, ReplayGap | LayoutGap):
                 events.append(event)
     events = [_with_final_block(event) if event.operations else event for event in events]
-    return compress(encode(RunEvents(builder.slot, builder.names, events, gaps)), level=1)
+    groups = batched(events, CHUNK_EVENTS, strict=False)
+    chunks = [compress(encode(group), level=1) for group in groups]
+    return encode(RunEvents(builder.slot, builder.names, chunks, gaps))
 
 
 def format_event(event: TimelineEvent, names: Sequence[str]) -> str:

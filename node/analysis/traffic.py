@@ -27,6 +27,7 @@ from consensus.protocol.timing import CLOCK_STEP_MS_MAX
 from node.analysis.periods import Period, overlap_ms
 from node.analysis.sources import Recording
 from node.analysis.transcript import Signed, signed_messages
+from node.recording.clock_log import SteadyClock
 from node.recording.entries import TIME_MS_MAX, Input, InputKind, RunStart, is_late_note
 from node.recording.notes import Note, PhonesChanged, Suspended, decode_note
 from node.recording.ring_buffer import LayoutGap
@@ -41,6 +42,7 @@ The offset is estimated again for each such period. The clocks of two computers 
 ViewId: TypeAlias = tuple[int, int]
 """An epoch and a view in it."""
 
+_SKIP_MALFORMED = suppress(DecodeError)
 _VOTE = int(FrameType.VOTE)
 _LINK_KINDS = frozenset({InputKind.PEER_UP, InputKind.PEER_DOWN})
 _BLOCK_TYPES = frozenset({int(FrameType.DRAFT), int(FrameType.PROPOSAL)})
@@ -176,15 +178,14 @@ def read_traffic(source: Recording, since_ms: int = 0, until_ms: int = TIME_MS_M
     """Return the traffic in a recording for a range of times on the common timeline."""
     reader = _TrafficReader()
     for run in source.runs(since_ms, until_ms):
-        correct = run.clock.input_corrector()
-        is_empty = False
+        clock, is_empty = SteadyClock(), False
         for entry in run.read(until_ms):
             if isinstance(entry, Input):
-                corrected = correct(entry)
-                if corrected.wall_ms >= since_ms or _changes_connections(entry):
-                    reader.add(corrected)
+                ms = run.clock.correct(clock.read(entry.mono_ms, entry.wall_ms))
+                if ms >= since_ms or _changes_connections(entry):
+                    reader.add(entry, ms)
                 if is_empty and entry.kind == InputKind.START:
-                    reader.traffic.empty_starts_ms.append(corrected.wall_ms)
+                    reader.traffic.empty_starts_ms.append(ms)
             elif isinstance(entry, LayoutGap):
                 reader.traffic.gaps.append(entry.text)
             elif not (isinstance(entry, RunStart) and entry.same_process):
@@ -211,13 +212,14 @@ class _TrafficReader:
         self._action_ms: dict[bytes, int] = {}  # By signature; dropped when it is in a block.
         self._last_blocks: list[ReceivedBlock] = []  # The last two, oldest first.
 
-    def add(self, entry: Input) -> None:
+    def add(self, entry: Input, ms: int) -> None:
+        """Add the next input, whose time on the common timeline is `ms`."""
         if not is_late_note(entry.kind, entry.arguments):
-            self._advance(entry.mono_ms, entry.wall_ms)
+            self._advance(entry.mono_ms, ms)
         for value, frame in entry.arguments:
             if entry.kind == InputKind.RECEIVE:
                 self.traffic.frames_ms[value].append(self._now.ms)
-                with suppress(DecodeError):
+                with _SKIP_MALFORMED:
                     self._on_frame(value, frame)
             elif entry.kind == InputKind.PEER_UP:
                 self._close_link(value)  # A new link can replace one that was still open.
@@ -227,11 +229,11 @@ class _TrafficReader:
             elif entry.kind == InputKind.SLOW_SYNC:
                 self._on_slow_sync(value)
             elif entry.kind == InputKind.NOTE:
-                self._on_note(entry.wall_ms, decode_note(frame))
+                self._on_note(ms, decode_note(frame))
         if entry.kind == InputKind.CUT:
-            self.traffic.cuts.append((entry.wall_ms, entry.error))
+            self.traffic.cuts.append((ms, entry.error))
         for signed in signed_messages(entry):
-            with suppress(DecodeError):
+            with _SKIP_MALFORMED:
                 self._on_signed(signed)
 
     def close_links(self) -> None:
@@ -256,7 +258,8 @@ class _TrafficReader:
             or ms - self._clock_start_ms > CLOCK_PERIOD_MS
         ):
             clock, self._clock_start_ms, self._mono_offset_ms = clock + 1, ms, ms - mono_ms
-        self._now = Stamp(mono_ms + self._mono_offset_ms, clock)
+        if (now := (mono_ms + self._mono_offset_ms, clock)) != self._now:
+            self._now = Stamp(*now)  # Many inputs share a millisecond, and so one stamp in memory.
 
     def _on_note(self, wall_ms: int, note: Note | None) -> None:
         if note is None:
@@ -318,7 +321,7 @@ class _TrafficReader:
         body = decode_as(encoded_body, Body)
         authors, waiting_ms = set(), []
         for envelope in body.actions:
-            with suppress(DecodeError):
+            with _SKIP_MALFORMED:
                 action = parse_envelope(envelope)
                 authors.add(action.kid)
                 if (ms := self._action_ms.pop(action.signature, None)) is not None:

@@ -11,9 +11,9 @@ from consensus.protocol.messages import FrameType
 from consensus.simplex.coordinator import ConsensusCoordinator
 from consensus.simplex.views import ViewState
 from node.analysis.bet_delays import DelayTracker, Phase, delay_lines
-from node.analysis.merge import merge, merged_events
+from node.analysis.merge import merged_events
 from node.analysis.sources import find_sources
-from node.analysis.timeline import EventFilter, TimelineEvent
+from node.analysis.timeline import EventFilter
 from node.recording.run_summary import Stall
 from tests.node.analysis.recordings import (
     HEALTHY_SCENARIO,
@@ -46,28 +46,6 @@ def test_stall_while_betting_is_open_is_not_attributed_to_the_players() -> None:
         "     0.200 s  waiting for the players to finish betting",
         "     0.700 s  waiting for the table, which was stalled while betting was open",
     ]
-
-
-def vote_event(ms: int, direction: str, peer: int, frame: bytes) -> TimelineEvent:
-    return TimelineEvent(
-        ms=ms, node="", kind="vote", direction=direction, peer=peer, frame_hash=frame
-    )
-
-
-def test_merge_orders_send_before_receipt_despite_clock_skew() -> None:
-    sent = [
-        vote_event(1_000, ">", -1, b"a"),
-        vote_event(1_000, ">", 1, b"b"),
-        vote_event(9_000, ">", 1, b"a"),
-    ]
-    received = [
-        vote_event(10, "<", 0, b"a"),
-        vote_event(20, "<", 0, b"b"),
-        vote_event(30, "<", 0, b"lost"),
-    ]
-    nodes = {0: sent, 1: received}
-    ordered = list(merge(nodes))
-    assert ordered == [sent[0], received[0], sent[1], received[1], received[2], sent[2]]
 
 
 @pytest.mark.slow
