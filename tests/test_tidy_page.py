@@ -105,6 +105,17 @@ def test_page_follows_the_rule(check: Check) -> None:
     assert [f"{path}: {text}" for path in modules for text in check(path, modules[path])] == []
 
 
+def test_add_on_is_installed_before_any_module_reads_it() -> None:
+    modules, loaded = page_modules(), ["site/install.js"]
+    for name in loaded:  # The list grows by what each module imports.
+        source = COMMENT.sub("", modules[PurePosixPath(name)])
+        for relative in RELATIVE_MODULE.findall(source):
+            if (target := posixpath.normpath(f"{name}/../{relative}")) not in loaded:
+                loaded.append(target)
+    assert "verify/cbor.js" in loaded
+    assert ADD_ON_READERS.isdisjoint(loaded)
+
+
 def test_architecture_lists_the_layers_in_their_order() -> None:
     text = (Path(__file__).parent.parent / "docs/architecture.md").read_text("utf-8")
     section = text.partition("\n## The page\n")[2].partition("\n## ")[0]

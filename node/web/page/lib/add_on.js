@@ -12,7 +12,7 @@
  * @property {(view: TableView) => string[][]} fallbacksOf Returns [name, url] of the other nodes.
  * @property {() => void} onKeyUsed
  * @property {() => string} shareLink
- * @property {() => string} joinNote
+ * @property {(relays: string) => string} joinNote Takes `relayHosts` as a list in words.
  * @property {(values: object) => string} trustText
  */
 

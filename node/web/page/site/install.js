@@ -1,7 +1,6 @@
 /** @file Installs the static site as the page's add-on. It must import no module that reads that. */
 
 import { installAddOn } from "../lib/add_on.js";
-import { formatList } from "../lib/format.js";
 import { t } from "../texts/catalog.js";
 import { fromHex } from "../verify/proof.js";
 import { GuestLink, isLinkSupported } from "./link.js";
@@ -37,10 +36,11 @@ async function check() {
   return (await isLinkSupported()) ? "searching" : "unsupported";
 }
 
-const joinNote = () =>
+/** @param {string} relays */
+const joinNote = (relays) =>
   t("lobby.siteNote", {
     site: location.host,
-    relays: formatList(relayHosts),
+    relays,
     count: relayHosts.length,
   });
 

@@ -1,7 +1,14 @@
 /** @file The parts that the lobby's screens share. */
 
 import { addOn } from "../../lib/add_on.js";
-import { LISTED_MAX, memberName, nameInSentence, nodeText, ownerName } from "../../lib/format.js";
+import {
+  formatList,
+  LISTED_MAX,
+  memberName,
+  nameInSentence,
+  nodeText,
+  ownerName,
+} from "../../lib/format.js";
 import { localStorage } from "../../lib/storage.js";
 import { redraw } from "../../lib/store.js";
 import { cleanName, ownNameProblem } from "../../lib/typed.js";
@@ -178,7 +185,7 @@ export function nameForm({ onName, problem, terms, freeName, remedy }) {
       isLinkDamaged && h("p.problem", t("lobby.damagedLink")),
       localStorage.isTemporary && h("p.problem", t("lobby.notSaved")),
       terms && h("p.rules", terms),
-      addOn && h("p.note", icon("info"), addOn.joinNote()),
+      addOn && h("p.note", icon("info"), addOn.joinNote(formatList(addOn.relayHosts))),
     ),
     h("footer.wood", primaryButton(labels, { type: "submit", onclick })),
   );
