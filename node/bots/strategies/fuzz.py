@@ -1,6 +1,7 @@
 """Fuzzing strategies for any game: one makes random legal moves, the other illegal ones."""
 
 import random
+from functools import lru_cache
 
 from node.bots.strategies.moves import Move
 from node.game.felt import nearest_amount
@@ -27,22 +28,27 @@ _STACK_DIVISOR = 20
 """A bet is at most the stack divided by this, so that the chips last for a session."""
 _NO_SESSION = 1_023
 _NO_KIND = 255
+_NO_GAME = 0
+
+
+@lru_cache(maxsize=8)
+def _units(rules: GameRules) -> tuple[tuple[BetKey, int], ...]:
+    """Return each bet of the catalog, with its smallest stake that pays in whole chips."""
+    units = {key: bet.stake for offer in rules.bet_catalog() for key, bet in offer.bets}
+    return tuple(units.items())
 
 
 class _RandomStrategy:
-    """Base class of the fuzzing strategies.
-
-    It holds a seeded random generator, and each bet's smallest stake that pays in whole chips.
-    """
+    """Base class of the fuzzing strategies. It holds a seeded random generator."""
 
     def __init__(self, rules: GameRules, seed: int) -> None:
         """Seed the generator and read the game's bet catalog."""
         self._rules = rules
         self._random = random.Random(seed)  # noqa: S311  (bets, not dice)
-        self._units = {key: bet.stake for offer in rules.bet_catalog() for key, bet in offer.bets}
+        self._units = _units(rules)
 
     def _pick(self) -> tuple[BetKey, int]:
-        return self._random.choice(list(self._units.items()))
+        return self._random.choice(self._units)
 
 
 class RandomLegal(_RandomStrategy):
@@ -61,12 +67,12 @@ class RandomLegal(_RandomStrategy):
         return tuple(moves.values())
 
     def _bet(self, view: TableView) -> tuple[BetKey, Operation | None]:
-        key, rules = BetKey(0, 0), view.current_rules(self._rules)
+        key, bets, rules = BetKey(0, 0), view.own_bets, view.current_rules(self._rules)
         for _ in range(TRIES):
             key, unit = self._pick()
             chips = unit * self._random.randint(1, UNITS_MAX)
-            chips = nearest_amount(rules, view.board, view.own_bets, key, chips)
-            refusal = rules.check_bet(view.board, view.own_bets, key, chips)
+            chips = nearest_amount(rules, view.board, bets, key, chips)
+            refusal = rules.check_bet(view.board, bets, key, chips)
             if refusal is None and chips <= view.own.stack // _STACK_DIVISOR:
                 return key, PlaceBet(view.session, *key, chips)
         return key, None
@@ -99,7 +105,7 @@ class RandomIllegal(_RandomStrategy):
             PlaceBet(session, kind, number, 0),
             PlaceBet(session, kind, number, CHIPS_MAX),
             PlaceBet(_NO_SESSION, kind, number, unit),
-            CreateSession(_NO_KIND),
+            CreateSession(_NO_GAME),
             Sit(_NO_SESSION),
             Roll(_NO_SESSION),
         ]
