@@ -8,7 +8,8 @@ from typing import Any
 
 import click
 
-from node.bots.simulation import Result, SimulationPlan, StrategyOutcome, simulate as play
+from node.bots.simulated_player import StrategyOutcome
+from node.bots.simulation import Result, SimulationPlan, simulate as play
 from node.bots.strategies import check_strategy, is_strategy_file, strategies_of
 from node.bots.strategies.user_file import check_strategy_file
 from node.cli.options import WholeNumber, input_validation

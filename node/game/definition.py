@@ -8,7 +8,7 @@ from consensus.encoding import Record
 from node.game.options import OptionFormat, StakeLimits, rule_help
 from node.game.params import GameParams
 from node.game.presentation import Presentation
-from node.game.rules import GameRules
+from node.game.rules import Bets, Board, GameRules
 from node.game.strategy import GameStrategy
 from node.texts import Wording
 
@@ -33,6 +33,8 @@ class Game(msgspec.Struct, frozen=True):
         other_limits: The options that only limit stakes, but are not of type `StakeLimits`.
         load_version: Like `load`, for a table's rules version. A built-in game needs it if its
             rules differ between versions.
+        relevant_board: Returns a board with 0 for all that cannot matter to a seat with these bets,
+            when it changes them or when they are settled. It only speeds up `bitcraps simulate`.
     """
 
     name: str
@@ -46,6 +48,7 @@ class Game(msgspec.Struct, frozen=True):
     presets: Mapping[str, Mapping[str, str]] = {}
     other_limits: tuple[str, ...] = ()
     load_version: Callable[[bytes, int], GameRules | str] | None = None
+    relevant_board: Callable[[Board, Bets], Board] = lambda board, _bets: board
 
 
 def validate_options(game: Game) -> str | None:

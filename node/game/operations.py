@@ -187,6 +187,10 @@ def for_roll[AnyRecord: Record](operation: AnyRecord, roll: int) -> AnyRecord:
     return replace(operation, roll=roll) if hasattr(operation, "roll") else operation
 
 
+BET_OPERATIONS = (PlaceBet, PlaceBets, Reduce, TakeDown, Working)
+"""The operations that make, take down or call a bet."""
+
+
 def place(session: int, bets: Sequence[tuple[tuple[int, int], int]]) -> PlaceBet | PlaceBets:
     """Return a single operation that makes all the (key, chips) bets atomically."""
     parts = tuple((kind, number, amount) for (kind, number), amount in bets)

@@ -28,7 +28,7 @@ class Turn(NamedTuple):
 
     def unless_up(self, *commands: str) -> tuple[str, ...]:
         """Return the `commands`, each a name and an amount, for bets that the player lacks."""
-        return tuple(line for line in commands if line.rpartition(" ")[0] not in self.bets)
+        return tuple([line for line in commands if line.rpartition(" ")[0] not in self.bets])
 
 
 GameStrategy: TypeAlias = Callable[[Turn], Sequence[str]]

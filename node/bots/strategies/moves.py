@@ -1,12 +1,12 @@
 """Types and helpers shared by the betting strategies."""
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping, Sequence
 from typing import TypeAlias
 
-from node.bots.strategies.user_file import StrategyError
+from node.bots.strategies.user_file import StrategyError, results_of
 from node.game.operations import Operation
 from node.game.registry import BUILT_IN
-from node.game.rules import GameRules
+from node.game.rules import Board, GameRules
 from node.game.strategy import GameStrategy, Turn
 from node.views.finale import finale_of
 from node.views.table import TableView
@@ -35,22 +35,27 @@ class OwnStrategy:
                 return ()
             if bet := finale.bet_to_win(view, view.me):
                 return (f"{bet.name} {bet.amount}",)
+        unseen = [roll for roll in view.recent_rolls if roll.number > self._last_roll]
+        self._last_roll = max(self._last_roll, view.rolls)
+        return self.commands(
+            view.board or self._rules.opening_board(),
+            {bet.name: bet.stake for bet in view.own.bets},
+            results_of(unseen, view.me),
+            is_match=bool(view.match),
+        )
+
+    def commands(
+        self,
+        board: Board,
+        bets: Mapping[str, int],
+        results: Sequence[tuple[str, int]],
+        *,
+        is_match: bool = False,
+    ) -> tuple[str, ...]:
+        """Return the strategy's commands. The arguments are those of a `Turn`."""
         try:
-            return tuple(self._strategy(self._turn(view)))
+            return tuple(self._strategy(Turn(board, is_match, bets, results, self._memory)))
         except Exception as error:
             if self._rules.name in BUILT_IN:
                 raise
             raise StrategyError(f"the strategy of {self._rules.name} raised {error!r}") from error
-
-    def _turn(self, view: TableView) -> Turn:
-        results = [
-            (paid.name, paid.chips)
-            for roll in view.recent_rolls
-            if roll.number > self._last_roll
-            for paid in roll.payouts
-            if paid.player == view.me and not paid.moved_to
-        ]
-        self._last_roll = max(self._last_roll, view.rolls)
-        bets = {bet.name: bet.stake for bet in view.own.bets}
-        board = view.board or self._rules.opening_board()
-        return Turn(board, bool(view.match), bets, results, self._memory)

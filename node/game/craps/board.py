@@ -6,11 +6,20 @@ after a seven), so the board's counter is also the bet's progress. Each counter 
 highest value that any bet uses, which keeps the number of boards finite.
 """
 
-from node.game.craps.bets import CRAPLESS_POINTS, POINTS, SMALL_NUMBERS, TALL_NUMBERS, CrapsBet
+from functools import lru_cache
+
+from node.game.craps.bets import (
+    ALL_KEYS,
+    CRAPLESS_POINTS,
+    POINTS,
+    SMALL_NUMBERS,
+    TALL_NUMBERS,
+    CrapsBet,
+)
 from node.game.craps.dice import PAIRS, SUMS
 from node.game.craps.payouts import HOT_ROLLER, REPEAT_TIMES, REPLAY_TIMES, RIDE_LINE
 from node.game.dice import SIDES
-from node.game.rules import BetKey, Board
+from node.game.rules import BetKey, Bets, Board
 
 POINT = 0
 """Index in a board of the current point, which is 0 if the puck is off (R1)."""
@@ -150,3 +159,29 @@ def project_board(board: Board, caps: Board) -> Board:
     Boards that differ only above the caps, where it does not matter to the bet, become equal.
     """
     return tuple(map(min, board, caps, strict=False))
+
+
+SIDE_BET_CAPS = {key: caps for key in ALL_KEYS if any((caps := board_caps(key))[POINT + 1 :])}
+"""The `board_caps` of each bet that depends on more than the point."""
+_SIDE_BETS = frozenset(SIDE_BET_CAPS)
+
+
+def relevant_board(board: Board, bets: Bets) -> Board:
+    """Return `board` with only what matters to changing and settling a seat's `bets`."""
+    if _SIDE_BETS.isdisjoint(bets):
+        return _betting_board(board[POINT], board[HAND_STARTED], board[ROLLS] > 0)
+    return project_board(board, _relevant_caps(_SIDE_BETS.intersection(bets)))
+
+
+@lru_cache(None)
+def _betting_board(point: int, hand_started: int, has_rolls: bool) -> Board:
+    """Return a board with only the entries that decide which bets can be made or taken down."""
+    board = [*OPENING]
+    board[POINT], board[HAND_STARTED], board[ROLLS] = point, hand_started, int(has_rolls)
+    return tuple(board)
+
+
+@lru_cache(maxsize=1_024)
+def _relevant_caps(side_bets: frozenset[BetKey]) -> Board:
+    caps = [SIDE_BET_CAPS[key] for key in sorted(side_bets)]
+    return tuple(map(max, _betting_board(HIGHEST[POINT], 1, has_rolls=True), *caps, strict=True))

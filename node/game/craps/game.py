@@ -4,7 +4,7 @@ from collections.abc import Collection, Iterable, Mapping
 from typing import override
 
 from node.game.craps import felt, match, strategies
-from node.game.craps.board import POINT
+from node.game.craps.board import POINT, relevant_board
 from node.game.craps.option_format import OPTION_FORMATS
 from node.game.craps.outlook import outlook
 from node.game.craps.params import MULTIPLE_MAX, MULTIPLE_SCALE, CrapsParams
@@ -108,4 +108,5 @@ GAME = Game(
     },
     other_limits=("odds", "odds_round_up", "prize_max", "closed"),
     load_version=load_rules,
+    relevant_board=relevant_board,
 )

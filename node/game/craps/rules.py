@@ -32,8 +32,8 @@ from node.game.craps.board import (
     OPENING,
     POINT,
     ROLLS,
+    SIDE_BET_CAPS,
     advance,
-    board_caps,
     project_board,
 )
 from node.game.craps.params import MULTIPLE_SCALE, VIG_EXACT, CrapsParams, VersionedParams
@@ -142,9 +142,6 @@ class CrapsRules:
         self.outcome_weights = dice.WEIGHTS
         self.kind_names = KIND_NAMES
         self._limits = {key: _bet_limits(params, key) for key in ALL_KEYS if params.allows(key)}
-        self._board_caps = {
-            key: caps for key in ALL_KEYS if any((caps := board_caps(key))[POINT + 1 :])
-        }
         self.bet_keys = dict.fromkeys(filter(params.has_bet, ALL_KEYS)).keys()
         self._prizes = {key: _top_payout(params, key) for key in ALL_KEYS}
         self._rows: dict[tuple[Board | int, BetKey, int], _Row] = {}
@@ -349,7 +346,7 @@ class CrapsRules:
         return -(-stake * win // per)
 
     def _row(self, board: Board, key: BetKey, working: int) -> _Row:
-        caps = self._board_caps.get(key)
+        caps = SIDE_BET_CAPS.get(key)
         state = board[POINT] if caps is None else project_board(board, caps)
         row = self._rows.get((state, key, working))
         if row is None:

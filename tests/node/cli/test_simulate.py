@@ -112,7 +112,7 @@ def test_simulation_says_why_it_cannot_roll_at_a_table_without_bets() -> None:
 def test_progress_counts_the_hands_of_all_sessions() -> None:
     hands: list[int] = []
     simulate(make_plan(SICBO, ["small"], hands=5, session_hands=2), on_progress=hands.append)
-    assert hands == [1, 2, 3, 4, 5]
+    assert hands == [0, 1, 2, 3, 4, 5]
 
 
 def test_percentile_uses_the_nearest_rank_method() -> None:
