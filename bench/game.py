@@ -1,13 +1,15 @@
-"""Benchmark the game rules in one process: how fast bets are placed and settled.
+"""Benchmark the game rules: how fast bets are placed and settled.
 
-The measurement includes all game work of a node: a receipt for each operation, the result and
-ledger postings of each roll, and the ledger check after each block. If the craps simulator crapssim
-is installed (group `bench`), it plays the same strategies. With the same dice, both programs must
-end with the same balances (`balance_difference` is 0).
+If the craps simulator crapssim is installed (group `bench`), it plays the same strategies.
 
-There are three workloads with eight players: up to 13 bets each, a different strategy with one to
-four bets each, and pass line with double odds for all. BitCraps compares better as the number of
-bets grows, so all three are reported.
+The parts named `simulate` do the same job as crapssim, for one player who bets the pass line with
+double odds. They run `bitcraps simulate` in this process, with the built-in strategy and with a
+strategy file, and as a command. A command's time includes its start and its worker processes.
+
+The parts named `blocks` include all game work of a node: timers, a receipt for each operation, the
+result and ledger postings of each roll, and the ledger check after each block. With the same dice,
+both programs must end with the same balances (`balance_difference` is 0). Eight players have up to
+13 bets each, a different strategy with one to four bets each, or pass line with double odds.
 
 Run `python -m bench.game [--json]`. The two programs run alternately, and results are medians over
 the runs. Rates are per second of CPU time, so other load on the machine affects neither.
@@ -16,26 +18,33 @@ the runs. Rates are per second of CPU time, so other load on the machine affects
 import argparse
 import gc
 import json
+import os
 import platform
 import random
 import statistics
+import subprocess
+import sys
+import tempfile
 import time
 import tracemalloc
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Any, NamedTuple
 
 import msgspec
 
 from bench import print_interpreter
 from bench.measures import medians, quantile, rounded
+from bench.targets import Target, exit_if_missed
 from consensus.encoding import digest
+from node.bots.simulation import SimulationPlan, simulate
 from node.game.craps.bets import CrapsBet, bet_key
 from node.game.craps.board import POINT
 from node.game.craps.rules import rules_for
 from node.game.operations import CreateSession, Operation, PlaceBet, Ready, Roll, Sit, TakeDown
 from node.game.params import TIMER_MS_MAX, GameParams
-from node.game.registry import CRAPS, PRESETS, validate_offered_params
+from node.game.registry import CRAPS, PRESETS, valid_rules, validate_offered_params
 from node.game.rules import BetKey, Bets
 from node.game.state import GameState
 from node.settings.new_table import TableRequest, table_settings
@@ -56,6 +65,23 @@ PARAMS = GameParams(
     betting_max_ms=TIMER_MS_MAX,
     absent_ms=TIMER_MS_MAX,
 )
+
+SPEEDUP_MIN = 2
+"""How many times as fast as crapssim `simulate` must be with a built-in strategy."""
+STRATEGY_FILE = f"""
+def strategy(table):
+    if not table.point:
+        return ["pass {FLAT}"]
+    return [] if "odds" in table.bets else ["odds {ODDS}"]
+"""
+CRAPSSIM_SCRIPT = f"""
+import sys
+from crapssim import Table
+from crapssim.strategy import BetPassLine, PassLineOddsMultiplier
+table = Table()
+table.add_player({BUY_IN}, BetPassLine({FLAT}) + PassLineOddsMultiplier(2))
+table.run(int(sys.argv[1]), verbose=False)
+"""
 
 BetPlan = tuple[tuple[BetKey, Operation], ...]
 """Bets that a player keeps on the layout, each with the operation that places it."""
@@ -283,15 +309,62 @@ def compare(players: Sequence[BettingStyle], rolls: int, seed: int) -> dict[str,
     bitcraps, dice = run_bitcraps(players, rolls, seed)
     reference = run_crapssim(players, dice, rolls)
     return {
-        "rolls_per_s": bitcraps.rolls_per_s,
+        **_speedup(bitcraps.rolls_per_s, reference.rolls_per_s if reference else 0.0),
         "bets_per_s": bitcraps.bets_per_s,
-        "crapssim_rolls_per_s": reference.rolls_per_s if reference else 0.0,
-        "crapssim_speedup": bitcraps.rolls_per_s / reference.rolls_per_s if reference else 0.0,
         "balance_difference": sum(
             abs(a - b) for a, b in zip(bitcraps.balances, reference.balances, strict=True)
         )
         if reference
         else 0,
+    }
+
+
+def compare_simulation(strategy: str, hands: int, seed: int) -> dict[str, object]:
+    """Time both programs in this process. The simulation is one session, so it has no workers."""
+    plan = SimulationPlan(
+        params=PARAMS, rules=valid_rules(PARAMS), names=(strategy,), hands=hands,
+        session_hands=hands, buy_in=BUY_IN, seed=seed,
+    )  # fmt: skip
+    start = time.process_time()
+    rolls = simulate(plan).rolls
+    rolls_per_s = rolls / (time.process_time() - start)
+    reference = run_crapssim(ONE_PLAYER, (), rolls)
+    return _speedup(rolls_per_s, reference.rolls_per_s if reference else 0.0)
+
+
+def compare_strategy_file(hands: int, seed: int) -> dict[str, object]:
+    """Like `compare_simulation`, with the strategy in a user's file."""
+    with tempfile.TemporaryDirectory() as folder:
+        path = Path(folder, "line.py")
+        path.write_text(STRATEGY_FILE, encoding="utf-8")
+        return compare_simulation(str(path), hands, seed)
+
+
+def compare_commands(hands: int, seed: int) -> dict[str, object]:
+    """Time `bitcraps simulate`, and a script that makes as many rolls with crapssim."""
+    options = f"--strategy pass --game craps --json --hands {hands} --buy-in {BUY_IN} --seed {seed}"
+    output, seconds = _run_python("-m", "node", "simulate", *options.split())
+    rolls = json.loads(output)["rolls"]
+    if crapssim_table(ONE_PLAYER) is None:
+        return _speedup(rolls / seconds, 0.0)
+    _, reference_seconds = _run_python("-c", CRAPSSIM_SCRIPT, str(rolls))
+    return _speedup(rolls / seconds, rolls / reference_seconds)
+
+
+def _run_python(*arguments: str) -> tuple[bytes, float]:
+    """Return a Python process's output, and the CPU seconds of it and its children."""
+    before = os.times()
+    output = subprocess.check_output([sys.executable, *arguments])
+    after = os.times()
+    user = after.children_user - before.children_user
+    return output, user + after.children_system - before.children_system
+
+
+def _speedup(rolls_per_s: float, crapssim_rolls_per_s: float) -> dict[str, object]:
+    return {
+        "rolls_per_s": rolls_per_s,
+        "crapssim_rolls_per_s": crapssim_rolls_per_s,
+        "crapssim_speedup": rolls_per_s / crapssim_rolls_per_s if crapssim_rolls_per_s else 0.0,
     }
 
 
@@ -431,13 +504,17 @@ def measure_new_tables() -> dict[str, object]:
     return cpu_ms
 
 
-def run(runs: int, rolls: int) -> dict[str, object]:
+def run(runs: int, rolls: int, hands: int) -> dict[str, Any]:
     """Run every measurement `runs` times and return the medians."""
     parts: dict[str, Callable[[int], dict[str, object]]] = {
-        "eight_players_busy": lambda seed: compare(EIGHT_BUSY, rolls // 4, seed),
-        "eight_players_same_style": lambda seed: compare(EIGHT_SAME_STYLE, rolls, seed),
-        "eight_players_one_style_each": lambda seed: compare(EIGHT_STYLES, rolls, seed),
-        "one_player": lambda seed: compare(ONE_PLAYER, rolls * 4, seed),
+        "simulate": lambda seed: compare_simulation("pass", hands, seed),
+        "simulate_file": lambda seed: compare_strategy_file(hands, seed),
+        "simulate_command": lambda seed: compare_commands(hands, seed),
+        "simulate_command_long": lambda seed: compare_commands(10 * hands, seed),
+        "blocks_eight_players_busy": lambda seed: compare(EIGHT_BUSY, rolls // 4, seed),
+        "blocks_eight_same_style": lambda seed: compare(EIGHT_SAME_STYLE, rolls, seed),
+        "blocks_eight_styles": lambda seed: compare(EIGHT_STYLES, rolls, seed),
+        "blocks_one_player": lambda seed: compare(ONE_PLAYER, rolls * 4, seed),
         "block_of_1000": lambda _seed: measure_blocks(1_000),
         "thousand_players": lambda _seed: measure_root(1_000),
         "sessions_100": lambda seed: measure_sessions(100, 20, seed),
@@ -456,11 +533,23 @@ def main() -> None:
     parser.add_argument("--json", action="store_true", help="print one JSON object")
     parser.add_argument("--runs", type=int, default=5)
     parser.add_argument("--rolls", type=int, default=5_000, help="rolls per eight-player run")
+    parser.add_argument("--hands", type=int, default=10_000, help="hands per simulation")
     arguments = parser.parse_args()
-    results = run(arguments.runs, arguments.rolls)
+    results = run(arguments.runs, arguments.rolls, arguments.hands)
     if arguments.json:
         print(json.dumps(results))
-        return
+    else:
+        _print_text(results)
+    exit_if_missed(
+        *(
+            Target(f"{name}, times the speed of crapssim", speedup, minimum=SPEEDUP_MIN)
+            for name in ("simulate", "simulate_command_long")
+            if (speedup := results[name]["crapssim_speedup"])
+        )
+    )
+
+
+def _print_text(results: Mapping[str, object]) -> None:
     for name, value in results.items():
         if isinstance(value, dict):
             print(name)
