@@ -1,8 +1,9 @@
 """What is shown of a table that has too many players to list: leaders, totals and top wins."""
 
 from bisect import bisect_left
-from collections import Counter
+from collections import defaultdict
 from collections.abc import Sequence
+from functools import cache
 
 import msgspec
 
@@ -33,23 +34,24 @@ class Totals(msgspec.Struct, frozen=True):
 
 def totals_of(view: TableView) -> Totals:
     """Return the totals of all players of a table."""
-    chips = Counter[str]()
-    for player in view.players:
+    chips, side_of = defaultdict[str, int](int), cache(presentation_of(view.game).side_of)
+    present = ready = betting = ranked = with_shooter = against_shooter = 0
+    # This is a single pass, because it runs for every update of a crowd (`bench.crowd`).
+    for slot, player in enumerate(view.players):
         for bet in player.bets:
             chips[bet.name] += bet.stake
-    slots = [slot for slot, p in enumerate(view.players) if not (p.removed or p.is_table)]
-    present = [view.players[slot] for slot in slots]
-    ready = sum(player.ready or player.stays_ready for player in present)
-    betting = sum(player.seated and not player.ready for player in present)
-    in_play = (bets_in_play(view.players, slot) for slot in slots)
-    side_of = presentation_of(view.game).side_of
-    sides = [sum(side_of(bet.name) * bet.stake for bet in bets) for bets in in_play]
-    return Totals(
-        len(present), ready, dict(chips), betting,
-        ranked=sum(player.is_ranked for player in present),
-        with_shooter=sum(side > 0 for side in sides),
-        against_shooter=sum(side < 0 for side in sides),
-    )  # fmt: skip
+        if player.removed or player.is_table:
+            continue
+        side = 0
+        for bet in bets_in_play(view.players, slot) if player.replaces else player.bets:
+            side += side_of(bet.name) * bet.stake
+        present += 1
+        ready += player.ready or player.stays_ready
+        betting += player.seated and not player.ready
+        ranked += player.is_ranked
+        with_shooter += side > 0
+        against_shooter += side < 0
+    return Totals(present, ready, dict(chips), betting, ranked, with_shooter, against_shooter)
 
 
 class Ranking:
@@ -68,8 +70,9 @@ class Ranking:
         self._players = view.players
         counted = {slot: p for slot, p in enumerate(self._players) if not (p.removed or p.is_table)}
         self._losses = {slot: -player.net for slot, player in counted.items() if player.is_ranked}
-        self._ranked = sorted(self._losses, key=self._losses.__getitem__)
-        self.slots = self._ranked + [slot for slot in counted if slot not in self._losses]
+        self._sorted_losses = sorted(self._losses.values())
+        self.slots = sorted(self._losses, key=self._losses.__getitem__)
+        self.slots += [slot for slot in counted if slot not in self._losses]
         self.is_crowd = len(self.slots) > RAIL_PLAYERS
         self.shown: Sequence[int] = range(len(view.players))
         if self.is_crowd or sum(player.removed for player in view.players) > RAIL_PLAYERS:
@@ -83,4 +86,4 @@ class Ranking:
         """Return a player's place from 1, which equal results share; or 0 if they have none."""
         if slot not in self._losses:
             return 0
-        return 1 + bisect_left(self._ranked, self._losses[slot], key=self._losses.__getitem__)
+        return 1 + bisect_left(self._sorted_losses, self._losses[slot])

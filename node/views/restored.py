@@ -3,7 +3,7 @@
 Under rules version 19, a contract bet stays with the old member, but counts for the new one.
 """
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from node.game.rules import NO_BET, Bet, BetKey
 from node.replica.membership import Member
@@ -30,8 +30,13 @@ def bets_in_play(players: Sequence[PlayerView], slot: int) -> tuple[BetView, ...
 
 def stakes_in_play(players: Sequence[PlayerView], slot: int) -> dict[BetKey, Bet]:
     """Return `bets_in_play` in the form that `GameRules` methods accept."""
+    return stakes_of(bets_in_play(players, slot))
+
+
+def stakes_of(shown: Iterable[BetView]) -> dict[BetKey, Bet]:
+    """Return bets in the form that `GameRules` methods accept. Equal kinds are added up."""
     bets: dict[BetKey, Bet] = {}
-    for bet in bets_in_play(players, slot):
+    for bet in shown:
         key = BetKey(bet.kind, bet.number)
         same = bets.get(key, NO_BET)
         bets[key] = Bet(same.stake + bet.stake, 0, bet.working, same.vig + bet.vig)

@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Awaitable, Callable, Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property, lru_cache
-from itertools import count
+from itertools import count, islice
 from typing import Any, NamedTuple, TypeAlias
 
 import msgspec
@@ -30,6 +30,7 @@ from node.lifecycle.node import AtTable, Node, Starting
 from node.lifecycle.open_table import OpenTable
 from node.replica.effects import BlockExecuted, DiceRevealed
 from node.replica.guest_budget import PARTY_GUESTS_MAX
+from node.replica.membership import Member
 from node.replica.names import name_key
 from node.runtime.events import VIEW_EVENTS, EventSource, StageChanged, WarningsChanged
 from node.runtime.reporting import welcome_text
@@ -41,8 +42,16 @@ from node.views.crowd import RAIL_PLAYERS, Ranking, Totals, totals_of
 from node.views.finale import BetToWin, Ending, finale_of
 from node.views.lobby import JoinRequestView
 from node.views.needs import needs_of
-from node.views.restored import earlier_slots, stakes_in_play
-from node.views.table import PayoutView, PlayerView, RollView, TableView, TopWin, session_of
+from node.views.restored import earlier_slots, stakes_in_play, stakes_of
+from node.views.table import (
+    BetView,
+    PayoutView,
+    PlayerView,
+    RollView,
+    TableView,
+    TopWin,
+    session_of,
+)
 from node.web.http.budget import NextTurn
 from node.web.http.channel import Message, Piece
 from node.web.state.messages import DiceMessage, TableMessage
@@ -211,10 +220,10 @@ def _layout(
 
 @lru_cache(maxsize=LAYOUTS_KEPT)  # Many seats have the same bets, and Ready changes none.
 def _seat_layout(
-    rules: GameRules, board: Board, own_bets: tuple[tuple[BetKey, Bet], ...], rake_bp: int
+    rules: GameRules, board: Board, own_bets: tuple[BetView, ...], rake_bp: int, *, is_match: bool
 ) -> Json:
     """Return what a seat's bets change: its controls, its outlook, and their areas and odds."""
-    bets, (empty, _) = dict(own_bets), _layout(rules, board, ())
+    bets, (empty, _) = stakes_of(own_bets), _layout(rules, board, ())
     names, positions = {*map(rules.bet_name, bets)}, {area.name: n for n, area in enumerate(empty)}
     presentation = presentation_of(rules.name)
     shown = presentation.box_labels(rules, board, bets)
@@ -229,6 +238,7 @@ def _seat_layout(
         "betting_areas": msgspec.to_builtins(areas),
         "bet_controls": msgspec.to_builtins(_controls(rules, board, bets)),
         "outlook": msgspec.to_builtins(tuple(outlook.values())),
+        "has_shooter_bet": is_match or rules.may_shoot(board, bets),
     }
 
 
@@ -246,6 +256,8 @@ def _areas_document(areas: tuple[BettingArea, ...]) -> Json:
 
 def _payouts_of(roll: RollView, slots: Sequence[int]) -> Sequence[PayoutView]:
     """Return the payouts of a seat's members. Those of a single member are not copied."""
+    if len(slots) == 1:
+        return roll.payouts_by_player.get(slots[0], ())
     lists = [*filter(None, map(roll.payouts_by_player.get, slots))]
     return lists[0] if len(lists) == 1 else [paid for each in lists for paid in each]
 
@@ -306,6 +318,12 @@ def _has_dice(table: OpenTable, roll: DiceRevealed | RollResult) -> bool:
     )
 
 
+def _is_small(members: Iterable[Member]) -> bool:
+    """Return True if at most `RAIL_PLAYERS` members are not removed, without counting a crowd."""
+    present = (member for member in members if not member.removed)
+    return next(islice(present, RAIL_PLAYERS, None), None) is None
+
+
 class _Document(dict[str, Any]):
     """A JSON object to which a weak reference can be made."""
 
@@ -363,9 +381,12 @@ class TablePart:
 
         The players' bets stay records, because each document and seat would otherwise keep a copy.
         """
-        view = self.state.view
-        lists = {name: {str(slot): getattr(view, name)[slot] for slot in slots} for name in BY_SLOT}
-        return lists | {"players": {str(slot): asdict(view.players[slot]) for slot in slots}}
+        view, players, keys, connections = self.state.view, {}, {}, {}
+        for slot in slots:
+            name = str(slot)
+            players[name] = asdict(view.players[slot])
+            keys[name], connections[name] = view.member_keys[slot], view.connections[slot]
+        return {"players": players, "member_keys": keys, "connections": connections}
 
     @cached_property
     def _successors(self) -> dict[int, tuple[int]]:
@@ -388,8 +409,8 @@ class TablePart:
     def seat(self, slot: int) -> Json:
         """Return the patch that makes `document` the table as the player at `slot` sees it."""
         rules, view = self._rules, replace(self.state.view, me=slot)
-        board = view.board or rules.opening_board()
-        own: Json = {"me": slot, "seq": view.own.seq}
+        board, player = view.board or rules.opening_board(), view.own
+        own: Json = {"me": slot, "seq": player.seq}
         if self.ranking.is_crowd or slot not in self.ranking.shown:
             held = slot, *earlier_slots(view.players, slot)
             own |= self.listing((*held, *self._successors.get(slot, ())))
@@ -399,14 +420,12 @@ class TablePart:
                 for number, roll in self._rolls.items()
                 if (payouts := _payouts_of(roll, held))
             }
-        bets = view.own_bets
-        layout = _seat_layout(rules, board, tuple(bets.items()), view.rake_bp)
-        if view.own.replaces:
+        layout = _seat_layout(rules, board, player.bets, view.rake_bp, is_match=bool(view.match))
+        if player.replaces:
             stakes = stakes_in_play(view.players, slot)
             nets = presentation_of(rules.name).outlook(rules, board, stakes, view.rake_bp)
             layout = layout | {"outlook": msgspec.to_builtins(tuple(nets.values()))}
         return layout | {
-            "has_shooter_bet": bool(view.match) or rules.may_shoot(board, bets),
             "view": own,
             "rank": self.ranking.rank(slot),
             "places": self.places(slot),
@@ -460,6 +479,7 @@ class Viewer(msgspec.Struct):
         member: A guest's identity key, or `b""` for the owner.
         table: Returns the `TablePart.document` with this `version`, unless that is forgotten.
         basis: The values from which `seat` was computed.
+        proof_basis: Those from which its `account_proof` was computed.
         place: Changes when the viewer gains or loses a seat, or the node changes tables.
         own_roll: The next roll, if the last state has shown a guest that they are the shooter.
     """
@@ -469,6 +489,7 @@ class Viewer(msgspec.Struct):
     table: Callable[[], Json | None] = lambda: None
     seat: Json = {}
     basis: object = None
+    proof_basis: object = None
     place: object = None
     own_roll: NextRoll | None = None
 
@@ -652,7 +673,7 @@ class TableFeed:
         is_due = trio.current_time() >= self._broadcast_at
         self._actors, self._member_count = [], len(members)
         self._broadcast_at = next_tick(HEARTBEAT_SECONDS)
-        if sum(not member.removed for member in members) <= RAIL_PLAYERS:
+        if _is_small(members):
             return [*self._watchers]
         actors = [b"", *(members[slot].identity for slot in slots if slot < len(members))]
         return [*actors, *self._heartbeat_audience()] if is_due else actors
@@ -668,18 +689,20 @@ class TableFeed:
             before, self._headline = self._headline, _headline(part.state)
             if before == self._headline and sum(map(bool, sessions)) <= 1:
                 since = trio.current_time() - LARGE_STALE_SECONDS + HEARTBEAT_SECONDS / 2
-                bets = part.bets_to_win()
-                return [
-                    member
-                    for member, at in self._woken_at.items()
-                    if at < since or not self._is_shown(member, bets.get(member))
-                ]
+                can_end = part.state.view.match and part.state.view.match.ending_totals
+                stale = [member for member, at in self._woken_at.items() if at < since]
+                return stale + self._with_new_bet_to_win(part) if can_end else stale
         return [*self._watchers]
 
-    def _is_shown(self, member: bytes, bet_to_win: Json | None) -> bool:
-        """Return True if all of a member's sockets were sent this bet to win."""
-        watchers = self._watchers[member].values()
-        return all(each.viewer.seat.get("bet_to_win") == bet_to_win for each in watchers)
+    def _with_new_bet_to_win(self, part: TablePart) -> list[bytes]:
+        """Return the members with a socket that was not sent their current bet to win."""
+        bets = part.bets_to_win()
+        return [
+            member
+            for member, watchers in self._watchers.items()
+            for watcher in watchers.values()
+            if watcher.viewer.seat.get("bet_to_win") != bets.get(member)
+        ]
 
     def _wake(self, viewers: Iterable[bytes]) -> None:
         now = trio.current_time()
@@ -788,7 +811,9 @@ class TableFeed:
                 table, part
             )
         if not member:
-            return part, apply_patch(self._seat(table, part, slot), self._private(table, part))
+            return part, apply_patch(
+                self._seat(table, part, slot, viewer), self._private(table, part)
+            )
         viewer.place = view.chain, slot, view.players[slot].removed
         basis = (
             view.players[slot], part.ranking.rank(slot), _may_pass_dice(table.rules, view, slot),
@@ -797,13 +822,16 @@ class TableFeed:
             part.bet_to_win(slot),
         )  # fmt: skip
         is_valid, viewer.basis = basis == viewer.basis, basis
-        return part, viewer.seat if is_valid else self._seat(table, part, slot)
+        return part, viewer.seat if is_valid else self._seat(table, part, slot, viewer)
 
-    def _seat(self, table: OpenTable, part: TablePart, slot: int) -> Json:
+    def _seat(self, table: OpenTable, part: TablePart, slot: int, viewer: Viewer) -> Json:
         seat = part.seat(slot)
         seat["view"]["welcome_text"] = welcome_text(table.runtime, slot)
-        if proof := self.proofs(table).account_proof(slot):
-            seat["account_proof"] = msgspec.to_builtins(proof)
+        before, viewer.proof_basis = viewer.proof_basis, (slot, part.state.proof)
+        if before == viewer.proof_basis and "account_proof" in viewer.seat:
+            seat["account_proof"] = viewer.seat["account_proof"]  # Only a roll changes it.
+        elif proof := self.proofs(table).account_proof(slot):
+            seat["account_proof"] = asdict(proof)
         return seat
 
     def _applicants_seat(self, table: OpenTable, member: bytes) -> Json:

@@ -13,9 +13,11 @@ BY_SLOT = ("players", "member_keys", "connections")
 
 def make_patch(old: Json, new: Json) -> Json:
     """Return the merge patch that turns `old` into `new`, where None is the same as absent."""
-    patch: Json = {key: None for key in old if key not in new}
+    patch: Json = {}
+    if not old.keys() <= new.keys():
+        patch = {key: None for key in old if key not in new}
     for key, value in new.items():
-        if value != (before := old.get(key)):
+        if value is not (before := old.get(key)) and value != before:
             is_nested = isinstance(value, dict) and isinstance(before, dict)
             patch[key] = make_patch(old[key], value) if is_nested else value
     return patch

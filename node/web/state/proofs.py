@@ -3,6 +3,7 @@
 Binary values are in hexadecimal. PROTOCOL 9.4 defines their formats.
 """
 
+from collections.abc import Iterator
 from contextlib import suppress
 from typing import Literal
 
@@ -105,7 +106,8 @@ class TableProofs:
 
     def account_proof(self, slot: int) -> AccountProof | None:
         """Return the proof of a player's account after the block of `latest`."""
-        return next((_account_proof(kept, slot) for kept in self._newest_first()), None)
+        kept = next(self._newest_first(), None)
+        return None if kept is None else _account_proof(kept, slot)
 
     def recent_payout(self, serial: int, number: int, slot: int) -> PayoutProof | None:
         """Return the proofs for a roll of the session with this serial number, if in memory."""
@@ -125,8 +127,8 @@ class TableProofs:
         steps = tuple(step.hex() for step in self.table.runtime.replica.epoch_changes)
         return SeatProof(steps, member.hex())
 
-    def _newest_first(self) -> list[KeptState]:
-        return [kept for kept in reversed(self._blocks.rolls) if kept.block.finality]
+    def _newest_first(self) -> Iterator[KeptState]:
+        return (kept for kept in reversed(self._blocks.rolls) if kept.block.finality)
 
 
 def stored_payout(roll: StoredRoll, slot: int) -> PayoutProof:

@@ -15,6 +15,7 @@ from node.game.receipts import ReceiptCode
 from node.replica.effects import DiceRevealed
 from node.replica.guest_budget import GUEST_ACTION_BYTES_MAX
 from node.replica.mempool import sign_action
+from node.runtime.recent_blocks import KeptState
 from node.storage.keystore import Keys
 from node.web.guests.requests import ForwardAction
 from node.web.http.budget import Part
@@ -208,3 +209,29 @@ async def test_dice_that_an_earlier_table_has_left_in_the_queue_are_not_sent(
         await host.feed._send_dice(DiceRevealed(1, 0, 0, 1, (1, 1)), 1)
         await socket.live.send({"type": "seat_proof", "id": 9, "chain": ""})
         assert (await socket.next("dice", "reply"))["type"] == "reply"
+
+
+async def test_account_proof_is_built_anew_after_a_roll_but_not_after_a_bet(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    prove, built = KeptState.account_proof, []
+
+    def count(kept: KeptState, slot: int) -> bytes:
+        built.append(proof := prove(kept, slot))
+        return proof
+
+    monkeypatch.setattr(KeptState, "account_proof", count)
+    async with crowd(tmp_path, 1) as (_, (player,)):
+        socket = player.socket
+        for roll in 1, 2:
+            counts = []
+            for operations in (PASS_BET, FIELD_BET, Roll(0, roll)), (FIELD_BET,), (FIELD_BET,):
+                height = (await player.tap(*operations))["height"]
+                view = socket.document["view"]
+                while view["height"] < height or view["rolls"] < roll:
+                    view = await socket.next_view()
+                counts.append(len(built))
+            state = assemble(socket.document)
+            assert counts == [len(built)] * 3
+            assert state["account_proof"]["leaf"] == built[-1].hex()
+            assert state["account_proof"]["height"] == state["proof"]["height"]
