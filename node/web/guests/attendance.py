@@ -6,6 +6,7 @@ note and one log line for each `Contact` in a sample.
 
 import logging
 from collections import defaultdict
+from collections.abc import Mapping
 from contextlib import suppress
 from heapq import nlargest
 
@@ -32,6 +33,7 @@ from node.texts import some_names
 from node.web.api.live import LiveSessions
 from node.web.http.budget import Part
 from node.web.http.channel import Channel, Liveness
+from node.web.http.websocket import PING_SECONDS
 from transport.wakeup import wait_for_tick
 
 log = logging.getLogger(__name__)
@@ -49,6 +51,17 @@ def answering_phones(live: LiveSessions) -> set[bytes]:
 
 def _answers(channel: Channel, now: float) -> bool:
     return channel.liveness.unanswered_seconds(now) < SILENT_SECONDS
+
+
+def due_for_ping[Phone](quiet_seconds: Mapping[Phone, float]) -> list[Phone]:
+    """Return the phones to ping in one sample: all of a party, or some of a hall in turn.
+
+    A pong takes a turn of the budget, as a tap does (`bench.crowd`). A phone is therefore skipped
+    if it has sent anything within one round of pings, or within `PING_SECONDS` if that is less.
+    """
+    least = min((len(quiet_seconds) - 1) // PINGS_MAX * SAMPLE_SECONDS, PING_SECONDS)
+    due = [phone for phone, seconds in quiet_seconds.items() if seconds >= least]
+    return nlargest(PINGS_MAX, due, key=quiet_seconds.__getitem__)
 
 
 class Attendance:
@@ -104,13 +117,13 @@ class Attendance:
         """Record the changes since the last sample, and with `repeats` all connected phones."""
         membership, now = self._runtime.replica.final.membership, trio.current_time()
         earlier, self._connected = self._connected, {}
-        answering: list[Channel] = []
+        quiet_seconds: dict[Channel, float] = {}
         for session in self._live.admitted:
             (part, key), liveness = session.client, session.channel.liveness
             if part is Part.SEATS and _answers(session.channel, now):
                 self._connected[key] = liveness
-                answering.append(session.channel)
-        for channel in nlargest(PINGS_MAX, answering, key=lambda c: c.liveness.quiet_seconds(now)):
+                quiet_seconds[session.channel] = liveness.quiet_seconds(now)
+        for channel in due_for_ping(quiet_seconds):
             channel.ping()
         changes = defaultdict[Contact, list[int]](list)
         for key in earlier | self._connected:
