@@ -223,13 +223,13 @@ class LiveSessions:
 
         Otherwise a crowd's pages would reconnect to a busy node, and each would cost a whole state.
         """
-        now = trio.current_time()
-        quiet = [session for session in self.admitted if session.needs_heartbeat(now)]
+        now, keepalive = trio.current_time(), self.keepalive
+        quiet = [session for session in self.admitted if session.needs_heartbeat(now, keepalive)]
         quiet.sort(key=lambda session: session.client.part)
         for start in range(0, len(quiet), SHARED_MESSAGES_PER_TURN):
             async with self.server.budget.entrance_turn():
                 for session in quiet[start : start + SHARED_MESSAGES_PER_TURN]:
-                    if session in self.admitted and session.needs_heartbeat(now):
+                    if session in self.admitted and session.needs_heartbeat(now, keepalive):
                         session.send_heartbeat()
 
     async def send_dice(self, dice: DiceMessage) -> None:
@@ -495,9 +495,9 @@ class LiveSession:
 
     # Pushes.
 
-    def needs_heartbeat(self, now: float) -> bool:
-        """Return True if the socket is quiet at `now`, or has to learn another timeout."""
-        return self._heartbeat_due_at < now or self._keepalive is not self._sessions.keepalive
+    def needs_heartbeat(self, now: float, keepalive: _Keepalive) -> bool:
+        """Return True if the socket is quiet at `now`, or has yet to learn `keepalive`."""
+        return self._heartbeat_due_at < now or self._keepalive is not keepalive
 
     def send_heartbeat(self) -> None:
         """Send a heartbeat, unless other messages wait."""

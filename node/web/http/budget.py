@@ -19,10 +19,11 @@ import enum
 import heapq
 import math
 import time
-from collections import Counter, OrderedDict
+from collections import Counter, OrderedDict, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, contextmanager
 from itertools import count
+from operator import attrgetter
 from typing import NamedTuple, TypeAlias, override
 
 import trio
@@ -151,6 +152,7 @@ class Client(NamedTuple):
 
 
 ENTRANCE = Client(Part.ENTRANCE)
+_BYTES = attrgetter("bytes")
 
 
 class _FairQueue[Key, Item]:
@@ -220,6 +222,7 @@ class _Turns:
         self._parts = _FairQueue[Part, None]()
         self._clients = {part: _FairQueue[str, Task | Job]() for part in Part}
         self._arrival = trio.lowlevel.ParkingLot()
+        self._batch: dict[Task, Client] = {}
 
     def add(self, client: Client, work: Task | Job, *, goes_ahead: bool = False) -> None:
         self._clients[client.part].add(client.name, work, goes_ahead=goes_ahead)
@@ -233,12 +236,24 @@ class _Turns:
     def has_waiting(self, part: Part) -> bool:
         return self._clients[part].first() is not None
 
-    async def wait(self, client: Client, *, goes_ahead: bool = False) -> None:
+    def add_batch(self) -> None:
+        """Queue the tasks that wait `in_batch`."""
+        batch, self._batch = self._batch, {}
+        for task, client in batch.items():
+            self.add(client, task)
+
+    async def wait(
+        self, client: Client, *, goes_ahead: bool = False, in_batch: bool = False
+    ) -> None:
         """Wait until `grant` chooses the calling task."""
         task = trio.lowlevel.current_task()
-        self.add(client, task, goes_ahead=goes_ahead)
+        if in_batch:
+            self._batch[task] = client
+        else:
+            self.add(client, task, goes_ahead=goes_ahead)
 
         def abort(_raise_cancel: object) -> trio.lowlevel.Abort:
+            self._batch.pop(task, None)
             self.discard(client, task)
             return trio.lowlevel.Abort.SUCCEEDED
 
@@ -293,14 +308,16 @@ class _Pool:
         self._equal_below = 0 if part is Part.SEATS else BROWSER_BYTES
         self._spared_below = RECONNECTING_BYTES if part is Part.KNOWN else 0
         self._has_seat_sockets = part is Part.SEATS and is_lasting
-        self._tickets: dict[str, OrderedDict[Ticket, int]] = {}
+        self._tickets = defaultdict[str, OrderedDict[Ticket, int]](OrderedDict)
         self._held: dict[str, int] = {}
         self._ranks: dict[str, _Rank] = {}
-        self._by_rank: dict[_Rank, OrderedDict[str, None]] = {}
+        self._by_rank = defaultdict[_Rank, OrderedDict[str, None]](OrderedDict)
 
-    def add(self, name: str, ticket: Ticket, size: int) -> None:
-        self._tickets.setdefault(name, OrderedDict())[ticket] = size
-        self._change(name, size)
+    def put(self, name: str, ticket: Ticket, size: int) -> None:
+        """Add a ticket or change its size. It becomes the most recently used."""
+        tickets = self._tickets[name]
+        growth, tickets[ticket] = size - tickets.pop(ticket, 0), size
+        self._change(name, growth)
 
     def remove(self, name: str, ticket: Ticket) -> None:
         self._change(name, -self._tickets[name].pop(ticket))
@@ -329,7 +346,7 @@ class _Pool:
             counted = 0 if held < self._spared_below else max(held, self._equal_below)
             rank = _Rank(is_greedy, counted // SIZE_STEP_BYTES)
             self._held[name], self._ranks[name] = held, rank
-            self._by_rank.setdefault(rank, OrderedDict())[name] = None
+            self._by_rank[rank][name] = None
 
 
 class _Stopwatch:
@@ -379,10 +396,11 @@ class Ticket:
         """
         if self._is_closed:
             return
-        if self._pool is not None:
+        pool = self._budget.pools[client.part, is_lasting]
+        if self._pool is not None and (self._pool is not pool or self.client != client):
             self._pool.remove(self.client.name, self)
-        self.client, self._pool = client, self._budget.pools[client.part, is_lasting]
-        self._pool.add(client.name, self, size)
+        self.client, self._pool = client, pool
+        pool.put(client.name, self, size)
         self._budget.evict_surplus()
 
     def close(self) -> None:
@@ -425,7 +443,6 @@ class Budget(trio.abc.Instrument):
         self._turns, self._thread_turns = _Turns(), _Turns()
         self._thread_done = trio.Event()
         self._tickets: dict[Task, Ticket] = {}
-        self._batch = trio.lowlevel.ParkingLot()
         self._batch_window: trio.CancelScope | None = None
         self._batch_stoppers = 0  # The tasks in `without_batches`.
         self._turns_granted = trio.lowlevel.ParkingLot()
@@ -473,32 +490,33 @@ class Budget(trio.abc.Instrument):
                 del self._tickets[task]
                 ticket.close()
 
-    async def next_turn(self, *, goes_ahead: bool = False) -> None:
+    async def next_turn(self, *, goes_ahead: bool = False, in_batch: bool = False) -> None:
         """Wait for a turn of the calling task's client. Without a ticket, return at once.
 
         With `goes_ahead`, the turn passes the other clients of its part, but is charged as usual.
         That is only for the reply to a request that has already waited for a turn in that part.
+        With `in_batch`, a task in a crowd first waits up to `BATCH_WINDOW_SECONDS` for others.
         """
-        if (ticket := self._tickets.get(trio.lowlevel.current_task())) is not None:
-            self._bill(ticket)
-            await self._turns.wait(ticket.client, goes_ahead=goes_ahead)
-            ticket.payer = ticket.client
+        if (ticket := self._tickets.get(trio.lowlevel.current_task())) is None:
+            return
+        joins_batch = in_batch and self._batch_window is not None
+        if in_batch and not joins_batch and self.is_crowded and not self._batch_stoppers:
+            await self._collect_batch()
+        self._bill(ticket)
+        await self._turns.wait(ticket.client, goes_ahead=goes_ahead, in_batch=joins_batch)
+        ticket.payer = ticket.client
 
-    async def wait_for_batch(self) -> None:
-        """In a crowd, wait up to `BATCH_WINDOW_SECONDS` for the other tasks that call this."""
-        if self._batch_window is not None:
-            await self._batch.park()
-        elif self.is_crowded and not self._batch_stoppers:
-            try:
-                with trio.move_on_after(BATCH_WINDOW_SECONDS) as self._batch_window:
-                    await trio.sleep_forever()
-            finally:
-                self._batch_window = None
-                self._batch.unpark_all()
+    async def _collect_batch(self) -> None:
+        try:
+            with trio.move_on_after(BATCH_WINDOW_SECONDS) as self._batch_window:
+                await trio.sleep_forever()
+        finally:
+            self._batch_window = None
+            self._turns.add_batch()
 
     @contextmanager
     def without_batches(self) -> Iterator[None]:
-        """Release the tasks in `wait_for_batch`, and start no batch within the context."""
+        """End the current batch, and start none within the context."""
         if self._batch_window is not None:
             self._batch_window.cancel()
         self._batch_stoppers += 1
@@ -570,7 +588,7 @@ class Budget(trio.abc.Instrument):
     def evict_surplus(self) -> None:
         """Evict tickets until their memory is within the limit."""
         pools = self.pools.values()
-        while sum(pool.bytes for pool in pools) > self.bytes_max:
+        while sum(map(_BYTES, pools)) > self.bytes_max:
             max(pools, key=self._eviction_priority).victim().evict()
 
     def _eviction_priority(self, pool: _Pool) -> float:

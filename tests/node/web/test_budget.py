@@ -421,13 +421,37 @@ async def test_only_a_crowds_work_is_batched(
 
     async def tap(at_ms: int) -> None:
         await trio.sleep(at_ms * MS)
-        await budget.wait_for_batch()
+        with budget.ticket():
+            await budget.next_turn(in_batch=True)
         started_ms.append(round(autojump_clock.current_time() / MS))
 
     async with trio.open_nursery() as nursery:
+        nursery.start_soon(budget.run)
         for at_ms in 0, 30, 60, 150:
             nursery.start_soon(tap, at_ms)
+        await trio.sleep(1)
+        nursery.cancel_scope.cancel()
     assert started_ms == expected_ms
+
+
+async def test_task_that_leaves_a_batch_gets_no_turn(autojump_clock: MockClock) -> None:
+    budget, served = Budget(KB), []
+    budget.is_crowded = True
+
+    async def tap(name: str, at_ms: int, patience_ms: int) -> None:
+        await trio.sleep(at_ms * MS)
+        with budget.ticket(), trio.move_on_after(patience_ms * MS):
+            await budget.next_turn(in_batch=True)
+            served.append((name, round(autojump_clock.current_time() / MS)))
+
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(budget.run)
+        nursery.start_soon(tap, "opens the batch", 0, 50)
+        nursery.start_soon(tap, "leaves", 10, 20)
+        nursery.start_soon(tap, "stays", 20, 500)
+        await trio.sleep(1)
+        nursery.cancel_scope.cancel()
+    assert served == [("stays", 50)]
 
 
 async def test_seat_that_floods_holds_up_a_yielding_task_only_briefly(
