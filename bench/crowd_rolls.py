@@ -42,7 +42,11 @@ COLYSEUS = (
 RULES = "betting_min_ms=0", "betting_max_ms=600000", "absent_ms=3600000", "hall=1"
 """The shooter rolls when every tap is answered, so no timer may come first."""
 PEER_GUESTS = 1_000
-PEER_LIMITS = {"last_dice_s_ratio": 1.0, "last_payout_s_ratio": 3.6}
+PEER_LIMITS = {
+    "last_dice_s_ratio": 1.0,
+    "last_payout_s_ratio": 2.0,
+    "cpu_ms_per_phone_and_roll_ratio": 1.2,
+}
 """The targets for `PEER_GUESTS` at one computer, as multiples of Colyseus's time for a roll."""
 
 
@@ -91,9 +95,12 @@ class Rounds:
         turns, nodes = self._options.rolls * len(self._guests), [c.usage for c in self.computers]
         before = {node.pid: cpu_seconds(node.pid) for node in nodes}
         start, own_start, rolls, memory = trio.current_time(), time.process_time(), [], []
+        payout_cpu = []
         for _ in range(self._options.rolls):
             await self._bet(self._options.seconds)
+            used = cpu_seconds(nodes[0].pid)
             rolls.append(await self._roll())
+            payout_cpu.append(cpu_seconds(nodes[0].pid) - used)
             memory.append(max(node.memory_info().rss for node in nodes) // 10**6)
         cpu_ms = [1_000 * (cpu_seconds(pid) - used) / turns for pid, used in before.items()]
         costs = {
@@ -108,6 +115,7 @@ class Rounds:
             kb_per_phone_and_roll=received / turns / 1_000,
             **costs,
             **{f"{name}_ratio": cost / peer[name] for name, cost in costs.items() if peer},
+            host_cpu_s_until_last_payout=statistics.median_high(payout_cpu),
             cpu_ms_of_each_node=[round(each, 2) for each in cpu_ms],
             memory_mb_after_each_roll=memory,
             tap_p50_s=quantile(taps, 500),
@@ -135,16 +143,28 @@ class Rounds:
                 for guest in self._guests:
                     nursery.start_soon(act, guest)
             return trio.current_time() - start
-        raise TimeoutError(f"{take_counts(self._guests)}; {self._host.log_tail()}")
+        raise self._timeout()
+
+    def _timeout(self) -> TimeoutError:
+        return TimeoutError(f"{take_counts(self._guests)}; {self._host.log_tail()}")
 
     async def _bet(self, seconds: float) -> None:
         await self._everyone(partial(Guest.bet, seconds=seconds))
 
     async def _roll(self) -> RollTimes:
-        roll = (await self._guests[0].see())["rolls"] + 1
-        start = trio.current_time()
-        payout = await self._everyone(partial(Guest.watch_roll, roll=roll, crowd=self._guests))
-        return RollTimes(max(guest.dice_at[roll] for guest in self._guests) - start, payout)
+        """Let the shooter roll. One task watches all phones, which share this process's time."""
+        with trio.move_on_after(TIMEOUT_SECONDS):
+            views = {guest: await guest.see() for guest in self._guests}
+            newest = max(views.values(), key=lambda view: view["height"])
+            shooter = next(guest for guest in views if views[guest]["me"] == newest["shooter"])
+            await shooter.see(lambda view: view["shooter"] == view["me"])
+            roll, start = newest["rolls"] + 1, trio.current_time()
+            await shooter.watch_roll(roll)
+            for guest in self._guests:
+                await guest.see_payout(roll)
+            payout = trio.current_time() - start
+            return RollTimes(max(guest.dice_at[roll] for guest in self._guests) - start, payout)
+        raise self._timeout()
 
 
 class DirectRun(Rounds):

@@ -128,7 +128,7 @@ class Guest:
             views = (guest.phone.view for guest in (self, *crowd) if guest.phone.document)
             if max(views, key=lambda each: each["height"])["shooter"] == view["me"]:
                 await self._tap(Roll(0, roll))
-        await self._see_payout(roll)
+        await self.see_payout(roll)
 
     async def play_match_roll(self) -> None:
         """Bet, press Done betting unless the roll is quick, and wait for the payout."""
@@ -148,7 +148,7 @@ class Guest:
         if not match.get("is_quick") and (await self.see())["rolls"] < roll:
             await self._tap(Ready(0, 0, roll), may_be_late=True)
         await self._shoot_when_allowed(roll)
-        await self._see_payout(roll)
+        await self.see_payout(roll)
 
     async def _shoot_when_allowed(self, roll: int) -> None:
         def is_own_turn(view: Json) -> bool:
@@ -178,7 +178,8 @@ class Guest:
     async def _think(self) -> None:
         await trio.sleep(self._rng.uniform(*THINKING_SECONDS))
 
-    async def _see_payout(self, roll: int) -> None:
+    async def see_payout(self, roll: int) -> None:
+        """Wait for the payout of roll number `roll`, and count its proof if that is missing."""
         await self.see(lambda view: view["rolls"] >= roll)
         self._note_dice(roll)
         state = self.phone.document
