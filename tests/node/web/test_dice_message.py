@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
 from consensus.encoding import encode
+from node.game.params import GameParams, encode_params
 from node.views.table import TableView
 from node.web.state.feed import game_page_state
 from node.web.state.messages import DiceMessage
@@ -72,7 +73,8 @@ def test_dice_bind_only_a_continued_table_that_has_their_block(
     page.locator("#die-8-0").wait_for()
     first = bytes.fromhex(CHAIN)
     origin = first, MESSAGE.height if has_close else MESSAGE.height - 1
-    descriptor = encode((*[0] * 9, first, (), (origin,)))  # The owner's page reads only these.
+    # The owner's page reads only the parameters and the last three fields.
+    descriptor = encode((*[0] * 6, encode_params(GameParams()), 0, 0, first, (), (origin,)))
     state = game_page_state(RULES, replace(settled((6, 6)), chain=NEXT_CHAIN))
     send_event(page, "table", replace(state, descriptor=descriptor.hex()))
     expect_verdict(page, "6 and 6", accuses=has_close)
