@@ -234,6 +234,7 @@ bench: programs
 	$(BIN)/python -m bench.commit --peers --workload repeated --clients 1 256 2048 --seconds 2 --runs 3
 	$(BIN)/python -m bench.runtime --json
 	$(BIN)/python -m bench.startup
+	$(BIN)/python -m bench.commands --seed $(NEW_SEED)
 	$(BIN)/python -m bench.server
 	$(BIN)/python -m bench.agreement --validators 4 16 31 --json
 	$(BIN)/python -m bench.agreement --followers 48 --shared-mbit 50
