@@ -29,7 +29,7 @@ _LIST = re.compile(r"(?<!\S)\d\d?(,\d\d?)+(?= +(for +)?\$?\d)")
 
 
 def _with_ascii_digits(text: str) -> str:
-    return re.sub(r"\d", lambda digit: str(int(digit[0])), text)
+    return text if text.isascii() else re.sub(r"\d", lambda digit: str(int(digit[0])), text)
 
 
 def tokenize(line: str) -> list[str]:

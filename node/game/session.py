@@ -78,8 +78,8 @@ class Phase(enum.IntEnum):
     """The session has ended and its slot is free."""
 
 
-class SessionEvent(enum.Enum):
-    """An event that drives a session's state machine."""
+class SessionEvent(enum.StrEnum):
+    """An event that drives a session's state machine. A string hashes faster (`bench.game`)."""
 
     BET = "bet"
     EMPTIED = "emptied"
@@ -132,10 +132,10 @@ def guard_qualifying_bet(context: GuardContext) -> Refusal | None:
 def guard_min_betting_time(context: GuardContext) -> Refusal | None:
     """Refuse the roll until the other players have had time to bet, or are all ready (R7)."""
     session = context.session
-    wait_ms = session.roll_allowed_ms(context.seat, context.params) - context.time_ms
-    if wait_ms <= 0 or session.is_everyone_ready(context.seat):
+    if session.is_everyone_ready(context.seat):
         return None
-    return Refusal(ReceiptCode.TOO_EARLY, (wait_ms,))
+    wait_ms = session.roll_allowed_ms(context.seat, context.params) - context.time_ms
+    return Refusal(ReceiptCode.TOO_EARLY, (wait_ms,)) if wait_ms > 0 else None
 
 
 def guard_window_over(context: GuardContext) -> Refusal | None:
@@ -358,8 +358,10 @@ class GameSession(msgspec.Struct, gc=False):
         if has_missed_roll and had_time_to_roll and not self.is_match:
             self.writable_seat(holder).sitting_out = True
         sets = self.sets
-        acted = sets.last_active(self.since_ms, INT_MAX)
-        idle = without(sets.active & ~sets.ready & ~acted, self.caller)
+        if not (awaited := without(sets.active & ~sets.ready, self.caller)):
+            return
+        if not (idle := awaited & ~sets.last_active(self.since_ms, INT_MAX)):
+            return
         exempt = without(idle & sets.stays_ready, holder)
         if self.is_match:
             exempt |= idle & sets.with_bets
@@ -548,7 +550,8 @@ class GameSession(msgspec.Struct, gc=False):
         clockwise with a qualifying bet, or else the first seated player. Players who are sitting
         out rank after all others. In a match, no bet takes the dice from a seated player.
         """
-        if self.has_shooter() and (self.is_match or (self.held and not self.sits_out(self.dice))):
+        seat = self.seats[self.dice] if self.dice < len(self.seats) else None
+        if seat and not seat.riding and (self.is_match or (self.held and not seat.sitting_out)):
             return self.dice
         sets = self.sets
         candidates = sets.active or sets.seated
@@ -576,7 +579,10 @@ class GameSession(msgspec.Struct, gc=False):
         self.is_quick = has_point and not opens_finale
         if board != self.board:
             self.board = board
-            self._sets.eligible = sum(1 << i for i in self.seat_of.values() if self.can_shoot(i))
+            self._sets.eligible = 0
+            for index in self.seat_of.values():
+                if self.can_shoot(index):
+                    self._sets.eligible |= 1 << index
 
     def end_hand(self) -> None:
         """End the shooter's hand and give the dice to the next seat (R4)."""

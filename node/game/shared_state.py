@@ -150,7 +150,7 @@ class SharedState(msgspec.Struct, eq=False):
 
     def _count_minted(self) -> int:
         """Add up the initial bank and all buy-ins, except the chips of restored seats."""
-        return self.params.bank + sum(each.bought_in - each.handed_over for each in self.accounts)
+        return self.params.bank + sum([each.bought_in - each.handed_over for each in self.accounts])
 
     def chips_at_stake(self, player: int) -> int:
         """Return the total of a player's bets in all sessions, including vig."""
@@ -341,9 +341,12 @@ class SharedState(msgspec.Struct, eq=False):
 
         The event must be one that the session cannot refuse.
         """
-        refusal = self._fire(slot, event)
-        assert refusal is None, refusal
-        return self._writable_session(slot)
+        session = self._writable_session(slot)
+        context = GuardContext(session, NOBODY, self.time_ms, self.can_close, self.params)
+        transition = MACHINE.fire(session.phase, event, context)
+        assert type(transition) is not Refusal, transition
+        session.perform(transition, context)
+        return session
 
     # Roots and leaves.
 

@@ -113,14 +113,17 @@ class GameState(SharedState):
         Returns the indexes of those sessions. Also asserts that the ledger balances and that the
         bank is solvent.
         """
-        closed = [slot for slot, s in enumerate(self.sessions) if s and s.phase == Phase.CLOSING]
-        for slot in closed:
-            self._force(slot, SessionEvent.BLOCK_END)
+        closed, layouts, prizes = [], 0, 0
+        for slot, session in enumerate(self.sessions):
+            if session is not None:
+                layouts += session.layout
+                prizes += session.prizes
+                if session.phase == Phase.CLOSING:
+                    closed.append(slot)
+                    self._force(slot, SessionEvent.BLOCK_END)
         if closed and self.pause.pausers:
             self._renew_pauses()
-        stacks = sum(account.chips for account in self.accounts)
-        layouts = sum(session.layout for session in self.sessions if session)
-        prizes = sum(session.prizes for session in self.sessions if session)
+        stacks = sum([account.chips for account in self.accounts])
         minted = self._count_minted()
         assert minted == self.minted, f"{self.minted} chips were minted, but {minted} bought in"
         self.treasury.check(stacks, layouts, prizes)

@@ -167,8 +167,9 @@ class Payment:
             collected += row.lost + row.vig
             stakes += row.returned - row.profit  # Negative if the win pays the bet's next vig.
             won += row.profit - result.rake
-            treasury.vig = min(treasury.vig + row.vig, INT_MAX)
-            treasury.rake = min(treasury.rake + result.rake, INT_MAX)
+            if row.vig or result.rake:
+                treasury.vig = min(treasury.vig + row.vig, INT_MAX)
+                treasury.rake = min(treasury.rake + result.rake, INT_MAX)
             # A bet that moves also changes the bet at its new key.
             old_bets = {row.before: bet, row.key: seat.bets.get(row.key, NO_BET)}
             apply_settlement(seat.bets, row, self._now)
