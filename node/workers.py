@@ -4,9 +4,11 @@ import os
 import signal
 import threading
 from collections.abc import Iterator
-from concurrent.futures import ProcessPoolExecutor
+from concurrent.futures import BrokenExecutor, ProcessPoolExecutor
 from contextlib import contextmanager
 from multiprocessing import get_context, parent_process
+
+from node.errors import OperatorError
 
 WORKERS_MAX = 61
 """Python's limit on Windows."""
@@ -17,6 +19,9 @@ def worker_pool(workers: int, start_method: str = "spawn") -> Iterator[ProcessPo
     """Provide a pool during a `with` block, or None if the system allows none.
 
     An exception in the block, such as Ctrl-C, ends the workers at once.
+
+    Raises:
+        OperatorError: A worker has died.
     """
     try:
         pool = ProcessPoolExecutor(
@@ -28,6 +33,8 @@ def worker_pool(workers: int, start_method: str = "spawn") -> Iterator[ProcessPo
     with _safe_import_path(), pool:
         try:
             yield pool
+        except BrokenExecutor:
+            raise OperatorError("a worker process was killed, perhaps for lack of memory") from None
         except BaseException:
             pool.terminate_workers()
             raise
