@@ -21,8 +21,8 @@ from node.game.registry import valid_rules
 from node.game.rules import Bet, BetKey, Board, GameRules
 from node.views.table import BetView, PayoutView, RollView, TableView, build_view, roll_view
 
-CASES_MAX = 20_000
-"""The most answers of each kind that are cached for one strategy. Together they take some 30 MB."""
+CASES_MAX = 10_000
+"""The most answers of each kind that are cached for one strategy. All take up to 60 MB."""
 
 _BetRows: TypeAlias = tuple[tuple[BetKey, int, int, int], ...]
 """The key, stake, call and vig of each of a seat's bets, in key order."""
