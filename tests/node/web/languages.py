@@ -48,11 +48,11 @@ def use_catalog(context: BrowserContext, catalog: Mapping[str, str]) -> None:
     body = with_fallback(json.dumps(catalog).encode(), json.dumps(ENGLISH).encode())
     # The first change of the state comes after parsing, and before the loader runs.
     offer = f"""() => {{
-      const {{ files, busy }} = JSON.parse(document.body.dataset.contents ?? "{{}}");
+      const {{ files, connecting }} = JSON.parse(document.body.dataset.contents ?? "{{}}");
       if (!files) return;
       files["texts/{PSEUDO}.json"] = {{ url: "texts/{PSEUDO}.json", bytes: {len(body)} }};
-      busy["{PSEUDO}"] = busy.en;
-      document.body.dataset.contents = JSON.stringify({{ files, busy }});
+      connecting["{PSEUDO}"] = connecting.en;
+      document.body.dataset.contents = JSON.stringify({{ files, connecting }});
     }}"""
     context.add_init_script(f"document.addEventListener('readystatechange', {offer}, {{once: 1}})")
     context.route(f"**/texts/{PSEUDO}.json", lambda route: route.fulfill(body=body))

@@ -153,7 +153,7 @@ def test_names_contain_the_visible_labels(show: Open, rules: GameRules) -> None:
         labels = button.locator(".name, .pay, .field-numbers").all_text_contents()
         missing = [text for text in labels if letters(text) not in letters(spoken)]
         assert missing == [], spoken
-    name = "Place 8 pays 7:6 Your bet: 12" if is_craps else "total 4 pays"
+    name = "Place 8 pays 7:6 Your bet: 12" if is_craps else "Total of 4 pays"
     expect(page.get_by_role("button", name=name)).to_be_visible()
 
 
