@@ -202,6 +202,8 @@ def install_hint(extra: str) -> str:
 
 def printable(text: str) -> str:
     """Replace the terminal control characters in text that may come from a peer or a file."""
+    if text.isprintable():
+        return text
     return "".join(c if _is_harmless(c) else "\N{REPLACEMENT CHARACTER}" for c in text)
 
 

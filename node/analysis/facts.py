@@ -124,13 +124,14 @@ def block_facts(digest: bytes, body: Body | None) -> Facts:
 def operations_facts(operations: Operations) -> Facts:
     """Return the operations, their bets' ids, and the author, id and number that they share."""
     facts: Facts = {}
+    if not operations:
+        return facts
     for name in "author", "action_id", "seq":
         values = {getattr(operation, name) for operation in operations}
         if len(values) == 1 and (value := values.pop()):
             facts[name] = value
-    if operations:
-        facts["bet_ids"] = [bet.id for each in operations for bet in each.bets if bet.id]
-        facts["operations"] = msgspec.to_builtins([*operations])
+    facts["bet_ids"] = [bet.id for each in operations for bet in each.bets if bet.id]
+    facts["operations"] = msgspec.to_builtins([*operations])
     return facts
 
 

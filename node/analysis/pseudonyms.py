@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from hashlib import blake2b, sha256
+from itertools import pairwise
 from typing import NamedTuple
 
 import msgspec
@@ -19,9 +20,10 @@ from msgspec.structs import replace
 
 from consensus.crypto.signing import SigningKey
 from consensus.encoding import encode as encode_value
+from node.analysis.member_changes import LastChange, last_change
 from node.analysis.redactable import Omissions, without_unknown_messages
 from node.analysis.run_cache import RecordedRun, map_runs_cached, read_reports
-from node.analysis.sources import replay_entries
+from node.analysis.sources import Step, replay_entries
 from node.errors import OperatorError
 from node.game.params import PLAYERS_MAX
 from node.recording.entries import RUN_REPORT, BareInput, Entry, Input, InputKind, RunStart
@@ -53,6 +55,8 @@ PLAYER_RECORDS_MAX = 4 * PLAYERS_MAX
 
 There is a limit because each replacement costs a pass over the recordings.
 """
+SHORT_REPLAY_SHARE = 0.5
+"""If more of a run than this has to be replayed, a worker process replays all of it."""
 SEARCHED_BYTES_MIN = 5
 """The shortest encoded name that the last check looks for. Hashes have shorter ones by chance."""
 _NO_REPORT = encode([(RUN_REPORT, b"")])
@@ -72,6 +76,10 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
     replacements: tuple[tuple[bytes, bytes], ...]
     names: Mapping[str, str]
 
+    def is_found_in(self, content: bytes) -> bool:
+        """Return True if `content` has a player's name or identity."""
+        return self.apply(content) != content
+
     def apply(self, content: bytes) -> bytes:
         """Return `content` with the players' names and identities replaced."""
         for original, replacement in self.replacements:
@@ -88,9 +96,7 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
         rewritten recording must include those hashes, because its pseudonyms hash differently and a
         replay would otherwise diverge.
         """
-        fingerprint = blake2b(encode(self.replacements), digest_size=8).hexdigest()
-        hashes = list(map_runs_cached(f"hashes-{fingerprint}", partial(hashes_of_run, self), runs))
-        for run, run_hashes in zip(runs, hashes, strict=True):
+        for run, run_hashes in zip(runs, self._hashes_of(runs), strict=True):
             for part in run.parts:
                 content = self._rewrite_part(part, run_hashes, omissions)
                 if isinstance(content, Gap):
@@ -98,6 +104,19 @@ class Pseudonyms(msgspec.Struct, frozen=True, dict=True):
                     break
                 if content is not None:
                     yield content
+
+    def _hashes_of(self, runs: Sequence[RecordedRun]) -> list[bytes]:
+        """Return the `hashes_of_run` of each run. Only long replays go to worker processes."""
+        hashes: dict[int, bytes] = {}
+        for index, (run, next_run) in enumerate(pairwise(runs)):
+            change = last_change(run, next_run, self.is_found_in)
+            if change and change.share <= SHORT_REPLAY_SHARE:
+                hashes[index] = hashes_of_run(self, run, change)
+        others = {index: run for index, run in enumerate(runs) if index not in hashes}
+        name = f"hashes-{blake2b(encode(self.replacements), digest_size=8).hexdigest()}"
+        replayed = [*map_runs_cached(name, partial(hashes_of_run, self), [*others.values()])]
+        hashes.update(zip(others, replayed, strict=True))
+        return [hashes[index] for index in range(len(runs))]
 
     def _rewrite_part(
         self, part: RingSegment | Gap, hashes: bytes, omissions: Omissions
@@ -212,12 +231,16 @@ def pseudonyms_for(runs: Sequence[RecordedRun]) -> Pseudonyms:
     )
 
 
-def hashes_of_run(pseudonyms: Pseudonyms, run: RecordedRun) -> bytes:
+def hashes_of_run(
+    pseudonyms: Pseudonyms, run: RecordedRun, change: LastChange | None = None
+) -> bytes:
     """Return the encoded hash substitutions needed to replay a run with pseudonyms.
 
     Replacing names with pseudonyms changes the hash of any data that contains them. The result is
     a list of (hash of the pseudonymized data, hash of the original data) pairs. A replay uses the
     second hash of a pair wherever it computes the first.
+
+    The run is replayed up to its last `change` of members, or else to its end.
     """
     # The consensus code caches key ids, so the replay below may not hash the keys again.
     hashes = {
@@ -230,8 +253,9 @@ def hashes_of_run(pseudonyms: Pseudonyms, run: RecordedRun) -> bytes:
             hashes[_sha256(replacement)] = original_hash
 
     with observe_hashes(record_hash):
-        for _ in replay_entries(run.read()):
-            pass
+        for count, item in enumerate(replay_entries(run.read()), 1):
+            if change and isinstance(item, Step) and change.is_behind(count, item.playback.replica):
+                break
     return encode(list(hashes.items()))
 
 

@@ -484,17 +484,19 @@ def encode_run_events(run: RecordedRun, *, with_frames: bool = False) -> bytes:
 def format_event(event: TimelineEvent, names: Sequence[str]) -> str:
     """Format an event as one line of `bitcraps log show`."""
     peer_name = name_at(names, event.peer) if event.peer >= 0 else "all" if event.direction else ""
-    width = max(max_width(names), len("all"))
+    ends = _ends_columns(event.node, event.direction, peer_name, tuple(names))
     text = event.text + _operations_label(event)
     text = text.replace("\n", " ")  # A forged text must not look like another event.
     position = " ".join(
         [f"view {event.view}"] * bool(event.view) + [f"block {event.block}"] * bool(event.block)
     )
-    return (
-        f"{format_exact_time(event.ms)} {pad(event.node, width)} "
-        f"{event.direction or ' '} {pad(peer_name, width)} "
-        f"{event.kind:12} {position:18} {text}"
-    ).rstrip()
+    return f"{format_exact_time(event.ms)} {ends} {event.kind:12} {position:18} {text}".rstrip()
+
+
+@lru_cache
+def _ends_columns(node: str, direction: str, peer: str, names: tuple[str, ...]) -> str:
+    width = max(max_width(names), len("all"))
+    return f"{pad(node, width)} {direction or ' '} {pad(peer, width)}"
 
 
 def _operations_label(event: TimelineEvent) -> str:

@@ -19,6 +19,8 @@ from node.storage.files import open_regular
 EXPANSION_MAX = 4
 """Limit on the ratio of extracted bytes to archive bytes. For a recording, the ratio is about 1.5.
 """
+PROBE_BYTES = 64 << 10
+"""The step in which a file is compressed on trial."""
 SMALL_CONTENT_BYTES = 4 << 20
 """Any archive may expand to this size, because a short recording can be very repetitive."""
 INDEX_BYTES_MAX = 1 << 20
@@ -61,9 +63,18 @@ def add_compressed(archive: zipfile.ZipFile, name: str, content: bytes) -> None:
     A file that would shrink more than that is stored uncompressed. Every file gets the same date,
     because the format holds only the years 1980 to 2107, and the clock may be outside them.
     """
-    is_within_limit = len(content) <= EXPANSION_MAX * len(zlib.compress(content))
-    method = zipfile.ZIP_DEFLATED if is_within_limit else zipfile.ZIP_STORED
+    method = zipfile.ZIP_DEFLATED if _is_within_expansion(content) else zipfile.ZIP_STORED
     archive.writestr(zipfile.ZipInfo(name), content, method)
+
+
+def _is_within_expansion(content: bytes) -> bool:
+    """Compress only as much of `content` as it takes to tell that it does not shrink too much."""
+    compressor, size = zlib.compressobj(), 0
+    for start in range(0, len(content), PROBE_BYTES):
+        size += len(compressor.compress(content[start : start + PROBE_BYTES]))
+        if len(content) <= EXPANSION_MAX * size:
+            return True
+    return len(content) <= EXPANSION_MAX * (size + len(compressor.flush()))
 
 
 def extract(path: Path, directory: Path, target_of: Callable[[str], str | None]) -> None:
