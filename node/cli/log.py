@@ -7,7 +7,7 @@ import json
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager, nullcontext
 from functools import cached_property, partial, wraps
-from itertools import product
+from itertools import chain, islice, product
 from pathlib import Path
 from typing import override
 
@@ -349,7 +349,9 @@ def show(
         events = events_of_tables(selection.tables, event_filter, gaps.append)
     else:
         events = tail_events(followed, event_filter)
-    for event, names in events:
+    with nullcontext() if follow else showing_activity(READING):
+        first = [*islice(events, 1)]
+    for event, names in chain(first, events):
         _print_sanitized(_event_text(event, names, as_json=as_json))
         is_empty = False
     if is_empty:
