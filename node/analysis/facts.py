@@ -48,7 +48,6 @@ from node.replica.mempool import AnyOperation
 from node.views.wording import name_at
 
 Facts: TypeAlias = dict[str, Any]
-_AnyAction: TypeAlias = tuple[Uint, list[Any]]
 ACTION_ID_BYTES = 8
 ACTIONS_KEPT_MAX = 100_000
 """More actions than one run has. It bounds the memory of `log show --follow`."""
@@ -200,7 +199,7 @@ class FactFinder:
         try:
             key = _id_of(envelope := parse_envelope(action))
             if key not in self._actions:
-                seq, values = decode_as(envelope.payload, _AnyAction)
+                seq, values = decode_as(envelope.payload, tuple[Uint, list[Any]])
                 self._actions[key] = tuple(facts_of(to_operation(value)) for value in values)
                 for position, facts in enumerate(self._actions[key]):
                     facts.action_id, facts.seq, facts.position = key, seq, position
