@@ -228,6 +228,8 @@ class Recovery:
         totals = []
         for host, player in zip(hosts, players, strict=True):
             report = await player.standings()
+            if any(map(player.is_needless_question, report.results)):
+                return f"standings: node {host} asks about a branch whose players have come over"
             try:
                 heights = await self._audit(player, report)
             except InvariantViolationError as error:

@@ -28,7 +28,7 @@ from node.lifecycle.open_table import MakeRuntime
 from node.replica.genesis import MEMBERS_MAX
 from node.replica.mempool import AnyOperation
 from node.replica.replica import Replica
-from node.results.report import StandingsReport
+from node.results.report import ResultView, StandingsReport
 from node.storage.internet import InternetOptions
 from node.texts import Text
 from node.views.lobby import JoinRequestView
@@ -124,7 +124,8 @@ class Player:
     async def standings(self) -> StandingsReport:
         """Decide on the results as the people who played would advise, and return the standings.
 
-        They stand by every result, except that of a branch which they have given up.
+        They stand by every result, except that of a branch which they have given up. A question
+        that the node should not have asked stays open.
 
         Raises `OperatorError` if a request is refused.
         """
@@ -133,11 +134,33 @@ class Player:
         tables = self._party.tables
         decidable = {"waiting", "rejected", "confirmed"}
         for result in (each for each in undisputed if each.state in decidable):
+            if self.is_needless_question(result):
+                continue
             counts = not tables.was_given_up(tables.by_chain[bytes.fromhex(result.chain)])
             if result.state != ("confirmed" if counts else "rejected"):
                 await self._press(buttons.decide_result(result, counts=counts))
                 return await self.standings()
         return report
+
+    def is_needless_question(self, result: ResultView) -> bool:
+        """Return True if the node asks about a branch whose computers all vote at its own table.
+
+        They have joined that table since the game split, so its blocks show that they came over.
+        """
+        tables, runtime = self._party.tables, self.computer.runtime
+        if result.state != "waiting" or runtime is None:
+            return False
+        own, branch = tables.of(runtime), tables.by_chain[bytes.fromhex(result.chain)]
+        fork, slots = own.earlier, runtime.replica.final.membership.validator_slots
+        if fork is None or fork is not branch.earlier or self.computer.index not in fork.visitors:
+            return False
+        voters = {host for slot, host in enumerate(own.hosts) if slot in slots}
+        founders = {host for slot, host in enumerate(own.hosts) if slot in own.founders}
+        is_abandoned = tables.was_given_up(branch) and voters - founders >= branch.visitors.keys()
+        if own.has_ended or not is_abandoned:
+            return False
+        # Its own branch must have a better claim: a founder that voted before the split.
+        return any(fork.hosts[slot] in founders for slot in own.origin.membership.validator_slots)
 
     async def reject_a_result(self) -> None:
         """Reject one of the results that peers have sent, if there is any."""
