@@ -6,7 +6,7 @@ one epoch, be within the node's window of views, batches and rolls, and come dir
 signer or in a certificate.
 """
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Protocol
 
@@ -32,6 +32,7 @@ from consensus.protocol.messages import (
     Draft,
     FrameType,
     Header,
+    Message,
     Proposal,
     RevealPaths,
     VoteKind,
@@ -39,6 +40,7 @@ from consensus.protocol.messages import (
     block_hash,
     body_hash,
     parse_frame,
+    parse_vote,
     vote_payload,
 )
 from consensus.vss.dealing import DealHeader
@@ -129,8 +131,10 @@ class OffenceTracker:
         verify: Verify,
         validator_sets: ValidatorSets,
         byzantine: Sequence[int],
+        parse: Callable[[bytes], tuple[FrameType, Message]] = parse_frame,
     ) -> None:
-        """Create a tracker for offences by the hosts in `byzantine`."""
+        """Create a tracker for offences by the hosts in `byzantine`. `parse` may have a cache."""
+        self._parse = parse
         self._chain_id = chain_id
         self._verify = verify
         self._validator_sets = validator_sets
@@ -150,11 +154,15 @@ class OffenceTracker:
 
     def _signer(self, epoch: int, domain: Domain, envelope: Envelope) -> tuple[int, int, bool]:
         """Return the signer's index and host (-1 if unknown), and the signature's validity."""
+        index, host, key = self._find_signer(epoch, envelope)
+        message = signed_bytes(envelope.kid, domain, self._chain_id, envelope.payload)
+        return index, host, key is not None and self._verify(key, message, envelope.signature)
+
+    def _find_signer(self, epoch: int, envelope: Envelope) -> tuple[int, int, PublicKey | None]:
         for index, (host, key) in enumerate(self._validator_sets.keys_at(epoch)):
             if key_id(key) == envelope.kid:
-                message = signed_bytes(envelope.kid, domain, self._chain_id, envelope.payload)
-                return index, host, self._verify(key, message, envelope.signature)
-        return -1, -1, False
+                return index, host, key
+        return -1, -1, None
 
     # Actions of honest nodes.
 
@@ -165,7 +173,7 @@ class OffenceTracker:
         so it has seen any offence in that block. Other frames only supply data for later checks,
         such as which secrets a roll uses.
         """
-        frame_type, message = parse_frame(data)
+        frame_type, message = self._parse(data)
         match message:
             case Envelope() if frame_type is FrameType.REVEAL:
                 reveal = decode_as(message.payload, RevealPayload)
@@ -173,8 +181,8 @@ class OffenceTracker:
             case Proposal() | Draft():
                 self._bodies[block_hash(message.header)] = message.body
             case Envelope() if frame_type is FrameType.VOTE:
-                vote = decode_as(message.payload, VotePayload)
-                _, signer, _ = self._signer(vote.epoch, Domain.VOTE, message)
+                vote = parse_vote(message.payload)
+                _, signer, _ = self._find_signer(vote.epoch, message)
                 if signer == host:  # not a forwarded vote of another validator
                     received = self._received(host, (boot, vote.epoch))
                     return list(self._check_voted_block(received, vote))
@@ -215,9 +223,13 @@ class OffenceTracker:
 
     # Messages from Byzantine nodes.
 
+    def may_prove(self, sender: int, data: bytes) -> bool:
+        """Return False for a frame in which `on_receive` would not look for an offence."""
+        return sender in self._byzantine or data[0] == FrameType.CERTIFICATE
+
     def on_receive(self, window: ReceiveWindow, sender: int, data: bytes) -> list[ProvableOffence]:
         """Record a frame that an honest node receives, and return the offences that it proves."""
-        if sender not in self._byzantine and data[0] != FrameType.CERTIFICATE:
+        if not self.may_prove(sender, data):
             return []
         try:
             return list(self._check_frame(window, sender, data))
@@ -227,10 +239,10 @@ class OffenceTracker:
     def _check_frame(
         self, window: ReceiveWindow, sender: int, data: bytes
     ) -> Iterator[ProvableOffence]:
-        frame_type, message = parse_frame(data)
+        frame_type, message = self._parse(data)
         match message:
             case Envelope() if frame_type is FrameType.VOTE:
-                vote = decode_as(message.payload, VotePayload)
+                vote = parse_vote(message.payload)
                 if vote.epoch == window.epoch and vote.view <= window.view + 1:
                     yield from self._check_vote(window, sender, vote, message)
             case Proposal():

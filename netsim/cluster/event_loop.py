@@ -372,7 +372,10 @@ class Network:
             self.transmit(index, peer, data, delay_us)
 
     def _receivers(self, index: int, to: PeerId | None) -> list[int]:
-        return [peer for peer in range(len(self.hosts)) if peer != index and to in {None, peer}]
+        hosts = range(len(self.hosts))
+        if to is None:
+            return [peer for peer in hosts if peer != index]
+        return [to] if to != index and to in hosts else []
 
     def transmit(
         self, index: int, peer: int, data: bytes, delay_us: int = 0, *, may_drop: bool = True
@@ -454,13 +457,15 @@ class Network:
     def _read_inbox(self, index: int) -> None:
         """Pass a host's waiting frames to its node, or come back when the host is free."""
         host = self.hosts[index]
-        while (node := host.node) is not None and host.inbox.has_frames(self._throttled(host)):
+        while (node := host.node) is not None:
+            if not host.inbox.has_frames(throttled := self._throttled(host)):
+                return
             if host.free_ms > self.now_ms:
                 if self._read_ms.get(index) != host.free_ms:
                     self._read_ms[index] = host.free_ms
                     self.at(host.free_ms, partial(self._read_inbox, index))
                 return
-            batch = host.inbox.take(self._throttled(host))
+            batch = host.inbox.take(throttled)
             if self.on_receive is not None:
                 self.on_receive(index, batch)
             self._process(index, _FRAME, len(batch), partial(node.receive, batch))

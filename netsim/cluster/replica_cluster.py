@@ -55,7 +55,7 @@ from node.replica.mempool import AnyOperation
 from node.replica.peer_budget import Stopwatch
 from node.replica.replica import Replica, Setup
 
-PARSE_CACHE_MAX = 512
+PARSE_CACHE_MAX = 2_048
 """Size of the cluster's cache of parsed frames. Several nodes parse each broadcast frame."""
 
 
@@ -113,7 +113,8 @@ class ReplicaCluster:
             self._make_signer, self.verify = scheme.make, scheme.verify
         elif signatures == "cached":
             self.verify = functools.cache(verify)  # All nodes share the results.
-        self._parse = functools.lru_cache(PARSE_CACHE_MAX)(parse_frame)
+        self.parse = functools.lru_cache(PARSE_CACHE_MAX)(parse_frame)
+        """`parse_frame`, with a cache that all nodes and checkers share."""
         self.chain_id, self.params, self._adversaries = chain_id, params, adversaries
         self._make_members(n, newcomers + guests)
         self.newcomers[newcomers:] = [replace(each, guest=1) for each in self.newcomers[newcomers:]]
@@ -254,7 +255,7 @@ class ReplicaCluster:
             keys=EpochKeys(consensus_key, BoxKey(self._box_seeds[index])),
             make_signer=self._make_signer,
             verify=self.verify,
-            parse=self._parse,
+            parse=self.parse,
             stopwatch=Stopwatch() if processor is None else Stopwatch(processor.read_ns),
         )
         self.invariants.players[key_id(identity_key.public_key)] = index

@@ -32,10 +32,17 @@ class Inbox:
 
     def has_frames(self, throttled: Collection[int]) -> bool:
         """Return True if a frame waits whose sender is not `throttled`."""
+        if not throttled:  # This and the next shortcut are the usual case (`bench.simulator`).
+            return bool(self._queues)
         return any(peer not in throttled for peer in self._queues)
 
     def take(self, throttled: Collection[int]) -> list[tuple[PeerId, bytes]]:
         """Remove a batch in which the peers take turns, and return it in the order of arrival."""
+        if len(self._queues) == 1 and not throttled:
+            [queue] = self._queues.values()
+            if len(queue) == 1:
+                self._queues.clear()
+                return [queue[0][1:]]
         taken: list[tuple[int, PeerId, bytes]] = []
         rotation = deque(peer for peer in self._queues if peer not in throttled)
         while rotation and len(taken) < BATCH_FRAMES_MAX:

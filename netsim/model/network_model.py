@@ -254,7 +254,8 @@ class NetworkModel:
         route_us, hops = self.topology.route(now_us, a, b)
         if not hops:
             return ()
-        if size > min(_active(self._black_holes.get(pair, {}), now_us), default=size):
+        holes, spikes = self._black_holes.get(pair), self._spikes.get(pair)
+        if holes and size > min(_active(holes, now_us), default=size):
             self.counters.mtu_drops += 1
             self.counters.mtu_drops_by_link[pair] += 1
             return None
@@ -266,7 +267,8 @@ class NetworkModel:
             begin_us = max(sent_us, self._channel_free_us)
             self._channel_free_us = sent_us = begin_us + cost * US_PER_S // self.channel_rate
         sent_us = max(sent_us, self._clogs.get(pair, 0))
-        sent_us += max(_active(self._spikes.get(pair, {}), now_us), default=0)
+        if spikes:
+            sent_us += max(_active(spikes, now_us), default=0)
         return self._deliveries(pair, sent_us, route_us, hops, is_stream or self.links.stream)
 
     def queue_free_us(self, a: int, b: int) -> int:

@@ -34,8 +34,10 @@ class Processor:
         assert self._replica is not None, "take_us() must follow run()"
         total_us = self._replica.budget.total_us
         # The replica counts only the frames that it sends to one peer.
-        broadcasts = [each.frame for each in effects if type(each) is Send and each.to is None]
-        sending_us = len(self._replica.linked) * sum(map(message_us, broadcasts))
+        sending_us = 0
+        for each in effects:
+            if type(each) is Send and each.to is None:
+                sending_us += len(self._replica.linked) * message_us(each.frame)
         self.last_step_us, self._taken_us = total_us - self._taken_us + sending_us, total_us
         return round(self.last_step_us / self.speed)
 

@@ -37,7 +37,7 @@ class EvidenceMonitor:
         self._byzantine, self._faulty = sorted(run.strategies), run.faulty
         self._accountability = AccountabilityChecker()
         self._tracker = OffenceTracker(
-            cluster.chain_id, cluster.verify, cluster.invariants, self._byzantine
+            cluster.chain_id, cluster.verify, cluster.invariants, self._byzantine, cluster.parse
         )
         # Dealers of an invalid dealing, each with the height of the roll that exposed it.
         self._false_dealers: dict[int, int] = {}
@@ -47,7 +47,8 @@ class EvidenceMonitor:
     def _on_receive(self, host: int, frames: Sequence[tuple[PeerId, bytes]]) -> None:
         """Inspect the frames that an honest validator is about to process."""
         replica = self._cluster.replicas[host]
-        if host in self._faulty or not replica.is_validator:
+        frames = [frame for frame in frames if self._tracker.may_prove(*frame)]
+        if not frames or host in self._faulty or not replica.is_validator:
             return
         beacon, coordinator = replica.final.beacon, replica.coordinator
         window = ReceiveWindow(
