@@ -7,15 +7,18 @@ import secrets
 import time
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import trio
 
+from netsim.model.alarm import sleep_until
 from netsim.model.determinism import FORBIDDEN_IN_NODE_TIER, determinism_guard, patch_in_thread
 from netsim.model.host import WALL_MS_START
 from netsim.model.process import PROCESS, process_time, true_time
+from netsim.model.signature_memo import shared_signature_checks
 from node.game.versions import NEWEST_RULES
-from node.lifecycle import open_table
+from node.lifecycle import node as lifecycle, open_table
 from node.network import upnp
 from node.recording import quotes
 from node.storage import files, internet, keystore
@@ -50,6 +53,9 @@ def deterministic_environment(seed: int, *, has_logs: bool = False) -> Iterator[
         nullcontext() if has_logs else _silent_nodes(),
         patch.object(open_table, "logging_to", lambda *_args, **_options: nullcontext()),
         seeded_system(seed),
+        shared_signature_checks(),
+        # A node frees its last table with a full collection, which here would cover all nodes.
+        patch.object(lifecycle, "gc", SimpleNamespace(collect=lambda: 0)),
         patch_in_thread(os.environ, "get", read_variable),
         patch.object(keystore, "VERSION", VERSION),
         patch.object(feed, "id", id, create=True),  # It is only the key of a cache there.
@@ -72,6 +78,8 @@ def seeded_system(seed: int) -> Iterator[None]:
     with (
         patch.multiple(run, _ALLOW_DETERMINISTIC_SCHEDULING=True, _r=random.Random(seed)),
         patch.object(trio, "current_time", process_time),
+        patch.object(trio, "sleep_until", sleep_until),
+        patch("trio._timeouts.sleep_until", sleep_until),  # `trio.sleep` calls this one.
         patch_in_thread(trio.to_thread, "run_sync", _run_as_worker),
         patch_in_thread(trio.from_thread, "run_sync", lambda function, *args: function(*args)),
         patch_in_thread(os, "urandom", rng.randbytes),

@@ -6,12 +6,15 @@ synced. The model sees only the syncs, so it does not matter how the node writes
 
 import os
 import random
+import re
 import shutil
 import sqlite3
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
 from contextvars import ContextVar
 from dataclasses import dataclass
+from functools import lru_cache
+from operator import attrgetter
 from pathlib import Path
 from typing import Any, Literal, TypeAlias, override
 from unittest.mock import patch
@@ -20,11 +23,17 @@ from node import system
 from node.recording.log_setup import LOG_FILE
 from node.storage.wal import SECTOR_BYTES
 
+PATHS_MAX = 4_096
+"""Limit on the cached `Path` objects. Creating, sorting and hashing new ones for every look at a
+disk would take a tenth of a run (`bench.simulator`).
+"""
 _LOCKED_FILES = (".lock", "-shm", "lobby.txt")
 """Files that mean nothing once their process has ended, and that Windows does not let us read."""
 _SQLITE_LOG = "-wal"
+_UNLISTED = (*_LOCKED_FILES, _SQLITE_LOG, LOG_FILE)
 _NORMAL, _FULL = 1, 2
 """Values of SQLite's `synchronous`. The first syncs at checkpoints, the second at each commit."""
+_SETS_SYNCHRONOUS = re.compile(r"synchronous\s*[=(]", re.IGNORECASE)
 
 
 @dataclass(slots=True, eq=False)
@@ -114,15 +123,17 @@ class FileSystem:
             return {p: entry for p, entry in self._list(directory).items() if p.name != ignored}
 
         for path, entry in self._walk(self._root, list_others):
-            name = path.relative_to(self._root).as_posix()
             if self._synced_names.get(path.parent, {}).get(path) != entry:
-                yield f"the directory of {name}"
+                yield f"the directory of {self._name_of(path)}"
             elif (
                 isinstance(entry, _File)
                 and entry.synced is not None
                 and (entry.synced, entry.synced_log) != (_read(path), _read(_log_of(path)))
             ):
-                yield name
+                yield self._name_of(path)
+
+    def _name_of(self, path: Path) -> str:
+        return path.relative_to(self._root).as_posix()
 
     def cut_power(self, *, keeps_unsynced: bool = False) -> None:
         """Draw what remains of the unsynced changes. Nothing that is written later remains."""
@@ -190,20 +201,34 @@ class FileSystem:
 
         The node's log file is left out, because the simulator writes it and no crash may cut it.
         """
+        try:
+            with os.scandir(directory) as found:
+                entries = sorted(found, key=attrgetter("name"))
+        except FileNotFoundError, NotADirectoryError:
+            return {}
         return {
-            path: "directory" if path.is_dir() else self._file_at(path)
-            for path in (sorted(directory.iterdir()) if directory.is_dir() else ())
-            if not path.name.endswith((*_LOCKED_FILES, _SQLITE_LOG, LOG_FILE))
+            _path_of(each.path): self._files.get(each.inode()) or self._entry_of(each)
+            for each in entries
+            if not each.name.endswith(_UNLISTED)
         }
+
+    def _entry_of(self, found: os.DirEntry[str]) -> _Entry:
+        return "directory" if found.is_dir() else self._file_at(_path_of(found.path))
 
     def _file_at(self, path: Path) -> _File:
         inode = path.stat().st_ino
         if inode not in self._files:
             link = self._links / str(len(self._files))
             link.hardlink_to(path)
-            label = path.resolve().relative_to(self._root.resolve()).as_posix()
+            label = self._label_of(path)
             self._files[inode] = _File(label, link)
         return self._files[inode]
+
+    def _label_of(self, path: Path) -> str:
+        """Return a file's name below the root. SQLite reports paths without symbolic links."""
+        if str(path).startswith(prefix := f"{self._root}{os.sep}"):
+            return str(path).removeprefix(prefix).replace(os.sep, "/")
+        return path.resolve().relative_to(self._root.resolve()).as_posix()
 
 
 FILE_SYSTEM: ContextVar[FileSystem | None] = ContextVar("file_system", default=None)
@@ -211,16 +236,22 @@ FILE_SYSTEM: ContextVar[FileSystem | None] = ContextVar("file_system", default=N
 
 
 class _Connection(sqlite3.Connection):
-    """A writing connection, which reports to the disk of the task that has opened it."""
+    """A writing connection, which reports to the disk of the task that has opened it.
+
+    The setting `synchronous` applies to that disk only. SQLite never syncs the real one.
+    """
 
     disk: FileSystem
     path: Path
+    _level: int | None = None
 
     @override
     def execute(self, sql: str, parameters: Any = (), /) -> sqlite3.Cursor:
         was_in_transaction = self.in_transaction
         cursor = super().execute(sql, parameters)
         if not self.in_transaction:
+            if _SETS_SYNCHRONOUS.search(sql):
+                self._level = None
             is_checkpoint = "wal_checkpoint" in sql
             self.disk.follow_database(self.path, self._synchronous(), is_checkpoint=is_checkpoint)
             if was_in_transaction:
@@ -234,7 +265,10 @@ class _Connection(sqlite3.Connection):
         self.disk.follow_database(self.path, synchronous, is_checkpoint=True)
 
     def _synchronous(self) -> int:
-        return int(super().execute("PRAGMA synchronous").fetchone()[0])
+        if self._level is None:
+            self._level = int(super().execute("PRAGMA synchronous").fetchone()[0])
+            super().execute("PRAGMA synchronous = OFF")
+        return self._level
 
 
 @contextmanager
@@ -278,6 +312,10 @@ def _tear(old: bytes, new: bytes, rng: random.Random) -> bytes:
     return b"".join(sectors)[: max(len(old), len(new))]
 
 
+_path_of = lru_cache(PATHS_MAX)(Path)
+
+
+@lru_cache(PATHS_MAX)
 def _log_of(database: Path) -> Path:
     return database.with_name(database.name + _SQLITE_LOG)
 

@@ -11,12 +11,14 @@ Trio's clock shows each process its own time, which leaves out long suspensions 
 import heapq
 import itertools
 import math
+from collections import deque
 from collections.abc import Callable
 from contextvars import ContextVar
 from typing import cast, override
 
 import trio
-from trio._core._run import GLOBAL_RUN_CONTEXT
+from trio._core._instrumentation import Instruments
+from trio._core._run import GLOBAL_RUN_CONTEXT, CancelReason
 from trio.testing import MockClock
 
 from netsim.model.distributions import US_PER_S
@@ -25,10 +27,11 @@ from node.clock import STEP_SECONDS_MAX
 
 _ROUNDING_SECONDS = 1e-9
 """Delays a shifted timer, so that rounding never wakes a task before its own clock says so."""
+_DEADLINE = CancelReason(source="deadline")
 
 
 def _loop_time() -> float:
-    return cast("MockClock", GLOBAL_RUN_CONTEXT.runner.clock)._virtual_base
+    return GLOBAL_RUN_CONTEXT.runner.clock._virtual_base  # type: ignore[attr-defined, no-any-return]
 
 
 class Process:
@@ -126,7 +129,8 @@ def simulate_processes() -> None:
             timers.add(deadline, scope)
     runner.deadlines = timers  # type: ignore[assignment]
     runner.clock.current_time = lambda: _loop_time() - uncounted_seconds()  # type: ignore[method-assign]
-    trio.lowlevel.add_instrument(_Suspender())
+    runner.runq = _RunQueue(runner.runq)
+    runner.instruments = _Instruments(runner.instruments)  # type: ignore[assignment]
 
 
 class _Timers:
@@ -162,18 +166,53 @@ class _Timers:
         return math.inf
 
     def expire(self, now: float) -> bool:
-        is_any_due = self.next_deadline() <= now
-        while self.next_deadline() <= now:
-            heapq.heappop(self._heap)[2].cancel()
+        runner, due = GLOBAL_RUN_CONTEXT.runner, self.next_deadline()
+        # Trio would jump the clock too, but needs a further round of its loop for that.
+        if not (runner.runq or runner.waiting_for_idle or runner.clock_autojump_threshold):
+            while now < due < math.inf:
+                cast("MockClock", runner.clock).jump(due - now)
+                now = _loop_time()
+        is_any_due = due <= now
+        while due <= now:
+            heapq.heappop(self._heap)[2]._cancel(_DEADLINE)
+            due = self.next_deadline()
         return is_any_due
 
 
-class _Suspender(trio.abc.Instrument):
-    """Keeps the tasks of suspended processes from running."""
+class _RunQueue(deque[trio.lowlevel.Task]):
+    """Replaces trio's run queue, and keeps the tasks of suspended processes out of it."""
 
     @override
-    def task_scheduled(self, task: trio.lowlevel.Task) -> None:
-        """Take a task back out of the run queue if its process is suspended."""
+    def append(self, task: trio.lowlevel.Task) -> None:
         process = task.context.get(PROCESS)
         if process is not None and process.blocked_until_us:
-            process.held_tasks.append(GLOBAL_RUN_CONTEXT.runner.runq.pop())
+            process.held_tasks.append(task)
+        else:
+            super().append(task)
+
+
+class _Instruments(set[str]):
+    """Replaces trio's `Instruments`, so that a process's instruments see only its own tasks.
+
+    Each node has an instrument. If each saw all tasks, the cost of a step would grow with the
+    number of nodes. The set holds the names of the hooks that have been in use.
+    """
+
+    def __init__(self, of_simulator: Instruments) -> None:
+        super().__init__(of_simulator)
+        self._by_process: dict[Process | None, Instruments] = {None: of_simulator}
+
+    def add_instrument(self, instrument: trio.abc.Instrument) -> None:
+        own = self._by_process.setdefault(PROCESS.get(), Instruments(()))
+        own.add_instrument(instrument)
+        self.update(own)
+
+    def remove_instrument(self, instrument: trio.abc.Instrument) -> None:
+        self._by_process[PROCESS.get()].remove_instrument(instrument)
+
+    def call(self, hook: str, *args: object) -> None:
+        task = args[0] if args else None
+        process = task.context.get(PROCESS) if type(task) is trio.lowlevel.Task else None
+        own = self._by_process.get(process)
+        if own is not None and hook in own.data:
+            own.call(hook, *args)

@@ -33,6 +33,7 @@ from unittest.mock import patch
 
 import trio
 
+from netsim.model.alarm import Alarm
 from netsim.model.distributions import US_PER_S
 from netsim.model.nat import NatKind, NatModel
 from netsim.model.network_model import Integrity, NetworkModel
@@ -105,7 +106,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
         """
         self._heap: list[tuple[int, int, Callable[[], None]]] = []
         self._sequence = 0
-        self._scheduled = trio.Event()
+        self._alarm = Alarm()
         self._waiting_segments: dict[tuple[int, int, VirtualSocket], list[Callable[[], None]]] = {}
 
     @property
@@ -135,16 +136,15 @@ class VirtualNetwork(trio.abc.SocketFactory):
         """Schedule `callback` for the virtual time `when_us`."""
         self._sequence += 1
         heapq.heappush(self._heap, (when_us, self._sequence, callback))
-        self._scheduled.set()
+        self._alarm.ring()
 
     async def run(self) -> None:
         """Run the scheduled deliveries until cancelled."""
         while True:
             while self._heap and self._heap[0][0] <= self.now_us:
                 heapq.heappop(self._heap)[2]()
-            self._scheduled = trio.Event()
-            with trio.move_on_at(self._heap[0][0] / US_PER_S if self._heap else math.inf):
-                await self._scheduled.wait()
+            self._alarm = Alarm()
+            await self._alarm.wait(self._heap[0][0] / US_PER_S if self._heap else math.inf)
 
     def send_segment(
         self, a: int, b: int, stream: VirtualSocket, data: bytes, arrive: Callable[[bytes], None]
@@ -267,7 +267,7 @@ class VirtualSocket(trio.socket.SocketType):
         self._error: OSError | None = None
         self._eof = False
         self._accept_queue: deque[VirtualSocket] = deque()
-        self._changed = trio.Event()
+        self._changed: trio.Event | None = None  # It exists only while a task waits for it.
         self._bytes_in_flight = 0
 
     # The socket methods that trio's streams and listeners use.
@@ -343,8 +343,9 @@ class VirtualSocket(trio.socket.SocketType):
         return self._peer.getsockname()
 
     def _notify(self) -> None:
-        changed, self._changed = self._changed, trio.Event()
-        changed.set()
+        if self._changed is not None:
+            self._changed.set()
+            self._changed = None
 
     async def _wait_until(self, ready: Callable[[], bool]) -> None:
         await trio.lowlevel.checkpoint()
@@ -353,6 +354,7 @@ class VirtualSocket(trio.socket.SocketType):
                 raise OSError(errno.EBADF, "closed")
             if self._error is not None:
                 raise self._error
+            self._changed = trio.Event() if self._changed is None else self._changed
             await self._changed.wait()
 
     @override

@@ -24,10 +24,10 @@ from netsim.scenario.schema import Scenario
 from netsim.tiers.core.run import CoreTierRun
 from netsim.tiers.outcome import TableResult, TablesInterrupt
 
-GC_THRESHOLD = 50_000
-"""Garbage collector threshold for the youngest generation during a run (Python's default is 700).
+GC_THRESHOLDS = 50_000, 3, 3
+"""The garbage collector's thresholds during a run.
 
-This many objects take a few MB. A running table creates few reference cycles, so frequent
+This many young objects take a few MB. A running table creates few reference cycles, so frequent
 collections are wasted. The table itself is one large cycle, which is freed after it ends.
 """
 _WORKER_CODE = "from netsim.runner.parallel import run_worker; run_worker()"
@@ -60,7 +60,7 @@ def run_table(
 ) -> TableResult:
     """Run one table to its end, or until the time limit in the request."""
     trace_limit = request.trace_limit if request.traced_table in {None, table} else 0
-    with activate_plugins(resolved) as registry, determinism_guard(), _reduce_gc_frequency():
+    with activate_plugins(resolved) as registry, determinism_guard(), reduce_gc_frequency():
         run = CoreTierRun(resolved, request.seed, table, registry=registry, trace_limit=trace_limit)
         with run.interruptible():
             for now_ms in run.checkpoints(request.until_ms):
@@ -70,13 +70,14 @@ def run_table(
 
 
 @contextmanager
-def _reduce_gc_frequency() -> Iterator[None]:
-    young, *older = gc.get_threshold()
-    gc.set_threshold(GC_THRESHOLD, *older)
+def reduce_gc_frequency() -> Iterator[None]:
+    """Apply `GC_THRESHOLDS` within this context."""
+    thresholds = gc.get_threshold()
+    gc.set_threshold(*GC_THRESHOLDS)
     try:
         yield
     finally:
-        gc.set_threshold(young, *older)
+        gc.set_threshold(*thresholds)
 
 
 def run_worker() -> None:

@@ -16,7 +16,7 @@ from pathlib import Path
 from netsim.checkers.craps_reference import BONUS_RULES
 from netsim.checkers.house_edge import combine_sums
 from netsim.model.interrupts import ignore_repeats, restoring_handler
-from netsim.runner.parallel import WorkerRequest, run_in_workers, run_table
+from netsim.runner.parallel import WorkerRequest, reduce_gc_frequency, run_in_workers, run_table
 from netsim.runner.plugins import activate_plugins, class_summaries, plugin_sources
 from netsim.scenario.counters import unused_classes
 from netsim.scenario.replay_token import encode_scenario
@@ -108,7 +108,7 @@ def _run_tables(
             from netsim.tiers.node.run import run_node_table
 
             for table in range(run.resolved.table_count):
-                with activate_plugins(run.resolved) as registry:
+                with activate_plugins(run.resolved) as registry, reduce_gc_frequency():
                     result = run_node_table(run, table, registry)
                 yield result
         case "process":

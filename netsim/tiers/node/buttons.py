@@ -6,6 +6,7 @@ button is shown, the likelier it is.
 
 import random
 from collections.abc import Iterator, Sequence
+from functools import lru_cache
 from typing import Any, TypeAlias
 
 from msgspec.structs import replace
@@ -65,6 +66,7 @@ STOP_SERVING = Press(
 )
 
 
+@lru_cache(maxsize=16)  # Players read it at each look.
 def secret_of(link: str) -> str:
     """Return the secret of an invite in hexadecimal, as a QR code has it."""
     return parse_invite(link).secret.hex()

@@ -69,3 +69,27 @@ def test_suspension_delays_only_the_tasks_of_its_process(
 def test_clock_of_a_process_that_is_woken_early_leaves_out_only_the_time_that_it_slept() -> None:
     _, times = run_with_suspensions(50_000_000, resumes_at=20)
     assert (times["own timer"], times["long timer"]) == pytest.approx((20, 28))
+
+
+def test_instrument_sees_the_tasks_of_its_own_process_only() -> None:
+    seen = set()
+
+    class Watcher(trio.abc.Instrument):
+        def before_task_step(self, task: trio.lowlevel.Task) -> None:
+            seen.add(task.name)
+
+    async def run_process(name: str) -> None:
+        PROCESS.set(Process(lambda _when_us, _callback: None))
+        if name == "watched":
+            trio.lowlevel.add_instrument(Watcher())
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(trio.sleep, 1, name=f"child of {name}")
+
+    async def main() -> None:
+        simulate_processes()
+        async with trio.open_nursery() as nursery:
+            for name in ("watched", "other"):
+                nursery.start_soon(run_process, name, name=name)
+
+    trio.run(main, clock=MockClock(autojump_threshold=0))
+    assert seen == {"watched", "child of watched"}
