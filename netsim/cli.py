@@ -63,9 +63,7 @@ class _Number(click.IntRange):
     """An integer option that names its limit even if the value is too long for `int`."""
 
     @override
-    def convert(
-        self, value: object, param: click.Parameter | None, ctx: click.Context | None
-    ) -> int:
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> int:
         if len(str(value)) > NUMBER_DIGITS_MAX:
             limit = self.max or f"{NUMBER_DIGITS_MAX} digits"
             self.fail(f"{value!s:.20}... exceeds the limit of {limit}.", param, ctx)
