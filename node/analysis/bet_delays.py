@@ -9,7 +9,9 @@ import msgspec
 from consensus.encoding import DecodeError, decode_as
 from consensus.protocol.effects import Committed, Send
 from consensus.protocol.messages import Draft, FrameType, Header, Proposal, block_hash, parse_frame
-from node.analysis.periods import overlap_ms
+from node.analysis.excerpts import around
+from node.analysis.incidents import Incident
+from node.analysis.periods import Period, overlap_ms
 from node.analysis.sources import Recording, Step
 from node.analysis.summary import summarize_recordings
 from node.recording.entries import TIME_MS_MAX
@@ -138,7 +140,14 @@ def delay_lines(
     yield f"time spent, {format_duration(sum(totals_ms.values()))} in total:"
     for text, ms in totals_ms.items():
         yield f"{ms / 1_000:10.3f} s  {text}"
-    slow = [phase for phase in phases if phase.until_ms - phase.since_ms >= SLOW_ROUND_MS]
-    for incident in summarize_recordings(sources).incidents if slow else ():
-        if any(incident.accounted_ms((phase.since_ms, phase.until_ms)) for phase in slow):
+    spans = ((phase.since_ms, phase.until_ms) for phase in phases)
+    if slow := [(since, until) for since, until in spans if until - since >= SLOW_ROUND_MS]:
+        nearby = [around(source, (slow[0][0], slow[-1][1])) for source in sources]
+        # The nearby messages show whether there was a fault, but its text describes all of it.
+        for incident in _incidents_in(sources, slow) if _incidents_in(nearby, slow) else ():
             yield f"during this time: {incident.text}"
+
+
+def _incidents_in(sources: Sequence[Recording], periods: Sequence[Period]) -> list[Incident]:
+    incidents = summarize_recordings(sources).incidents
+    return [each for each in incidents if any(map(each.accounted_ms, periods))]

@@ -8,8 +8,10 @@ from collections.abc import Callable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from consensus.encoding import INT_MAX
 from node.analysis.bet_timeline import BetEnd, BetRoll, bet_end
 from node.analysis.describer import net_chips
+from node.analysis.excerpts import Excerpter
 from node.analysis.facts import Facts, OperationFacts
 from node.analysis.merge import merged_events, require_peer
 from node.analysis.sources import Recording
@@ -28,6 +30,8 @@ _CHAIN_KINDS = frozenset({"proposal", "blocks", "final", "betting-closed", "roll
 _OWN_MESSAGE_KINDS = frozenset({"vote", "reveal"})
 """Each node gets these from every other node, so they are listed only at their sender."""
 _OTHER_KINDS = _DELAY_KINDS | _CHAIN_KINDS | {"phones"}
+NEARBY_BLOCKS = 100
+"""The roll that a late bet has missed is first looked for within this many blocks of the bet."""
 
 
 def bet_events(
@@ -54,7 +58,12 @@ def _all_steps(
     *,
     with_frames: bool,
 ) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
-    placed, operation = _find_bet(sources, bet_id, with_frames=with_frames)
+    excerpter, height = Excerpter(sources), bet_id.height
+    in_block = EventFilter(blocks=(height, height), with_frames=with_frames)
+    gaps: list[str] = []
+    excerpts = excerpter.matching(blocks=in_block.blocks)
+    block_events = [event for event, _ in merged_events(excerpts, in_block, gaps.append)]
+    placed, operation = _find_bet(block_events, bet_id, gaps)
 
     def is_the_bet(other: OperationFacts) -> bool:
         return (other.action_id, other.position) == (operation.action_id, operation.position)
@@ -64,12 +73,16 @@ def _all_steps(
             return event.direction == ">"
         return event.kind in _OTHER_KINDS or any(map(is_the_bet, event.operations))
 
-    candidates = EventFilter(where=may_be_step, with_frames=with_frames)
-    pairs = list(merged_events(sources, candidates, on_gap))
-    events, names = [event for event, _ in pairs], pairs[-1][1]
     is_on_layout = bool(operation.bets) and operation.code == 0
-    first_ms = min(event.ms for event in events if event.operations)
+    first_ms = min(event.ms for event in block_events)
     end = bet_end(sources, bet_id, first_ms) if is_on_layout else None
+    candidates = EventFilter(where=may_be_step, with_frames=with_frames)
+    last_ms = max(event.ms for event in block_events)
+    nearby = excerpter.of_bet(*_blocks_of(operation, height, end), last_ms)
+    pairs = list(merged_events(nearby, candidates, on_gap))
+    if operation.code in _LATE_CODES and not _has_missed_roll(pairs, operation):
+        pairs = list(merged_events(sources, candidates, on_gap))
+    events, names = [event for event, _ in pairs], pairs[-1][1]
     steps = _BetSteps(events, bet_id, operation, end)
     for event in events:
         if event.operations:
@@ -82,13 +95,36 @@ def _all_steps(
         on_gap(f"no recording of this table shows the end of bet {bet_id.text}")
 
 
+def _blocks_of(operation: OperationFacts, height: int, end: BetEnd | None) -> tuple[int, int]:
+    """Return the first and the last block in which an operation at `height` has its steps."""
+    if operation.code is None or (end and end.is_open):
+        return height, INT_MAX
+    if operation.code in _LATE_CODES:
+        return height - NEARBY_BLOCKS, height + NEARBY_BLOCKS
+    later = [end.taken_down, *(roll.height for roll in end.rolls)] if end else []
+    return height, max([height, *later])
+
+
+def _has_missed_roll(
+    pairs: Sequence[tuple[TimelineEvent, Sequence[str]]], operation: OperationFacts
+) -> bool:
+    """Return True if the events have the roll that a late bet missed, and its end of betting."""
+    events = [event for event, _ in pairs if event.facts.get("session") == operation.session]
+    if operation.for_roll:
+        rolls = [each for each in events if each.facts.get("roll") == operation.for_roll]
+    else:
+        rolls = [each for each in events if each.kind == "roll" and each.block > operation.block]
+    low, high = operation.block - NEARBY_BLOCKS, operation.block + NEARBY_BLOCKS
+    closings = _heights(events, "betting-closed")
+    return any(low < _last(closings, roll.block - 1) and roll.block <= high for roll in rolls)
+
+
 def _find_bet(
-    sources: Sequence[Recording], bet_id: BetId, *, with_frames: bool
+    block_events: Sequence[TimelineEvent], bet_id: BetId, gaps: Sequence[str]
 ) -> tuple[TimelineEvent, OperationFacts]:
     """Return an event in which a bet became final, from a replay if possible, and its operation."""
-    height, gaps = bet_id.height, list[str]()
-    in_block = EventFilter(kinds=("bet", "final"), blocks=(height, height), with_frames=with_frames)
-    events = [event for event, _ in merged_events(sources, in_block, gaps.append)]
+    height = bet_id.height
+    events = [event for event in block_events if event.kind in {"bet", "final"}]
     operations = [(event, each) for event in events for each in event.operations]
     operation_id = BetId(height, bet_id.index).text
     if not (found := [pair for pair in operations if pair[1].id == operation_id]):

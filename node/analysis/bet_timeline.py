@@ -17,10 +17,10 @@ from consensus.protocol.messages import Certificate, FrameType, gossiped_actions
 from consensus.vss.reveal import RevealPayload
 from node.analysis.bet_delays import DelayTracker, delay_lines
 from node.analysis.bet_transcript import explain_without_replay
+from node.analysis.excerpts import from_block
 from node.analysis.run_summaries import node_reports
 from node.analysis.sources import Recording, RunStarted, Step
 from node.analysis.tables import SHORT_ID_CHARS
-from node.analysis.traffic import read_traffic
 from node.errors import OperatorError
 from node.game.operations import PlaceBet, bets_of
 from node.game.receipts import BetResult, RollResult, describe
@@ -29,8 +29,8 @@ from node.game.rules import BetKey, GameRules
 from node.proofs.bet_outcome import BetId, BetTracker, ProvedRoll, ProvedSession
 from node.proofs.prover import accepted_bet
 from node.proofs.receipt import ExecutedOperation, find_operation, operation_text
-from node.recording.entries import InputKind
-from node.recording.notes import Moved
+from node.recording.entries import Input, InputKind
+from node.recording.notes import Moved, decode_note
 from node.recording.playback import submission_of
 from node.recording.ring_buffer import Gap
 from node.replica.effects import BlockExecuted
@@ -168,7 +168,7 @@ class _BetTimeline:
     def _replay(self) -> _Blocks:
         """Yield each final block once, and note the inputs between them."""
         finalized, height = deque[tuple[Committed, ChainState]](), 0
-        for step in self.source.replay(since_ms=self._since_ms):
+        for step in from_block(self.source, self._bet_id.height).replay(since_ms=self._since_ms):
             if isinstance(step, Gap):
                 self.gaps.append(step.text)
                 self.is_cut_off = bool(self.lines)
@@ -287,7 +287,7 @@ class _BetTimeline:
                 return
         self.end.is_open = True
         self.lines.append("the bet is still on the layout at the end of the recording")
-        if read_traffic(self.source).notes_of(Moved):
+        if _has_moved(self.source):
             command = f"bitcraps prove --bet {self._bet_id.text}"
             self.lines.append(f"the game then moved to another table: `{command}` follows it there")
 
@@ -322,6 +322,15 @@ class _BetTimeline:
         if row.returned:
             return f"{outcome}; {row.returned:,} chips went to the player's stack, which is {stack}"
         return f"{outcome}; the player's stack is {stack}"
+
+
+def _has_moved(source: Recording) -> bool:
+    return any(
+        isinstance(decode_note(entry.arguments[0][1]), Moved)
+        for run in source.runs()
+        for entry in run.read()
+        if isinstance(entry, Input) and entry.kind == InputKind.NOTE
+    )
 
 
 def _board_change_text(roll: RollResult, proved: ProvedSession) -> str:

@@ -5,22 +5,33 @@ in the user's cache directory under a hash of the run and of this program's sour
 to either causes a new replay, so a cached result cannot be stale.
 """
 
+import gc
 import os
 import re
+from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator, Sequence
 from concurrent.futures import ProcessPoolExecutor
 from contextlib import ExitStack, contextmanager, suppress
-from functools import cache
+from functools import cache, cached_property
 from hashlib import blake2b
 from multiprocessing import get_context
 from pathlib import Path
 
 import msgspec
 
+from consensus.encoding import INT_MAX
 from node import __version__
 from node.analysis.periods import split_where
 from node.errors import OperatorError, printable_line
-from node.recording.entries import INPUT, RUN_REPORT, RUN_START, Entry, RunReportEntry
+from node.recording.entries import (
+    INPUT,
+    RUN_REPORT,
+    RUN_START,
+    Entry,
+    Input,
+    InputKind,
+    RunReportEntry,
+)
 from node.recording.ring_buffer import Gap, LayoutGap, RingReader, RingSegment, is_late, release_in
 from node.recording.run_summary import RunReport, is_valid_report
 from node.storage.files import write_file
@@ -46,17 +57,28 @@ RELEASE_CHARS_MAX = 40
 """The length to which the version in a recording is cut for a message. It may be forged."""
 PARALLEL_BYTES_MIN = 2 << 20
 """Below this total size, replaying in one process is faster than starting worker processes."""
+_MESSAGE_KINDS = frozenset(
+    {InputKind.RECEIVE, InputKind.SUBMIT, InputKind.FORWARD, InputKind.DEADLINE}
+)
+"""The inputs with which a node receives or signs messages."""
 
 
-class RecordedRun(msgspec.Struct, frozen=True):
+class RecordedRun(msgspec.Struct, frozen=True, dict=True):
     """The part of a recording that covers one run of a node, and that can be replayed on its own.
 
-    `parts` holds the recorded segments in order, with a `Gap` wherever data is missing.
+    An *index* is a position in `segments`, and a *length* is a number of them.
+
+    Attributes:
+        parts: The recorded segments in order, with a `Gap` wherever data is missing.
+        is_excerpt: True if `parts` has only the beginning of the run, and its last report.
+        detailed: The indexes of the only segments whose messages are read, or None for all.
     """
 
     parts: tuple[RingSegment | Gap, ...]
+    is_excerpt: bool = False
+    detailed: range | None = None
 
-    @property
+    @cached_property
     def segments(self) -> list[RingSegment]:
         """The parts that are not gaps."""
         return [part for part in self.parts if isinstance(part, RingSegment)]
@@ -74,8 +96,11 @@ class RecordedRun(msgspec.Struct, frozen=True):
     def read(self) -> Iterator[Entry | Gap]:
         """Yield the run's entries and gaps in order."""
         layout_gap = None
-        for part in self.parts:
-            for entry in (part,) if isinstance(part, Gap) else part.read():
+        for index, part in enumerate(self.parts):
+            entries = (part,) if isinstance(part, Gap) else part.read()
+            if self.detailed is not None and index not in self.detailed:
+                entries = filter(_is_no_message, entries)
+            for entry in entries:
                 if isinstance(entry, LayoutGap):
                     yield (layout_gap := layout_gap or self._name_release(entry))
                 else:
@@ -99,12 +124,60 @@ class RecordedRun(msgspec.Struct, frozen=True):
         Returns None if the run is incomplete or does not end with valid reports. Late notes may
         follow the reports.
         """
-        segments = self.segments
+        segments = [*self.segments]
         if len(segments) < len(self.parts) or segments[0].kind != RUN_START:
             return None
         while segments[-1].kind == INPUT and any(map(is_late, segments[-1].read())):
             segments.pop()
         return read_reports(segments[-1])
+
+    @cached_property
+    def report_indexes(self) -> list[int]:
+        """The indexes of the segments in which the node saved its reports so far."""
+        return [index for index, each in enumerate(self.segments) if each.kind == RUN_REPORT]
+
+    def report_at(self, index: int) -> RunReport | None:
+        """Return the report on the newest play session in a segment, if it has a valid one."""
+        reports = read_reports(self.segments[index])
+        return reports[-1] if reports else None
+
+    def split(self, is_reached: Callable[[RunReport], bool]) -> tuple[int, int]:
+        """Return the lengths through the last saved report before a point, and through the next.
+
+        `is_reached` must be False up to some report, and True from there on.
+        """
+
+        def is_past(index: int) -> bool:
+            return (report := self.report_at(index)) is not None and is_reached(report)
+
+        lengths = [0, *(index + 1 for index in self.report_indexes), len(self.segments)]
+        position = bisect_left(self.report_indexes, True, key=is_past)
+        return lengths[position], lengths[position + 1]
+
+    def length_before(self, height: int) -> int:
+        """Return a length within which the node did not finalize the block at `height`."""
+        return self.split(lambda each: each.report.height >= height)[0]
+
+    def length_through(self, height: int) -> int:
+        """Return a length within which the node finalized that block, or the length of the run."""
+        return self.split(lambda each: each.report.height >= height)[1]
+
+    def height_after(self, index: int) -> int:
+        """Return an upper bound on the node's height at the end of the segment at `index`."""
+        later = self.report_indexes[bisect_left(self.report_indexes, index) :]
+        report = self.report_at(later[0]) if later else None
+        return INT_MAX if report is None else report.report.height
+
+    def excerpt(self, length: int) -> RecordedRun:
+        """Return the first segments of a run without gaps, and its last report."""
+        if not self.report_indexes or length >= self.report_indexes[-1]:
+            return self
+        last_report = self.segments[self.report_indexes[-1]]
+        return RecordedRun((*self.segments[:length], last_report), is_excerpt=True)
+
+
+def _is_no_message(entry: Entry | Gap) -> bool:
+    return not (isinstance(entry, Input) and entry.kind in _MESSAGE_KINDS)
 
 
 def release_text(release: str) -> str:
@@ -158,7 +231,11 @@ def map_runs_cached(
         if len(missing) > 1 and sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
             stack.enter_context(_safe_import_path())
             with suppress(OSError, NotImplementedError):  # A sandbox may have no semaphores.
-                pool = ProcessPoolExecutor(mp_context=get_context("spawn"))
+                pool = ProcessPoolExecutor(
+                    mp_context=get_context("spawn"),
+                    initializer=gc.set_threshold,
+                    initargs=gc.get_threshold(),
+                )
                 computed = stack.enter_context(pool).map(compute, missing)
         for run, path, is_cached in zip(runs, paths, cached_flags, strict=True):
             result = _load(path) if path and is_cached else None
@@ -208,7 +285,9 @@ def _cache_key(run: RecordedRun) -> str:
         part.chain_hash if isinstance(part, RingSegment) else part.text.encode()
         for part in run.parts
     )
-    return blake2b(_source_fingerprint() + content, digest_size=16).hexdigest()
+    return blake2b(
+        _source_fingerprint() + bytes([run.is_excerpt]) + content, digest_size=16
+    ).hexdigest()
 
 
 @cache

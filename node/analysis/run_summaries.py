@@ -8,7 +8,8 @@ from bisect import bisect_right
 from collections.abc import Sequence
 from itertools import accumulate
 
-from node.analysis.sources import Recording, replay_reports
+from node.analysis.partial_reports import partial_report
+from node.analysis.sources import Recording, ReplayedReports, TimedRun, replay_reports
 from node.recording.clock_log import CLOCK_JUMP_MS_MIN
 from node.recording.entries import TIME_MS_MAX
 from node.recording.run_summary import NodeReport, RunReport
@@ -24,8 +25,7 @@ def node_reports(
 
     All times are on the common timeline of the recordings.
 
-    A run is replayed if the node saved no report for it, or if the range covers only part of one
-    of its play sessions.
+    A run is replayed only if the reports that the node saved do not suffice.
     """
     reports = []
     for source in sources:
@@ -33,7 +33,7 @@ def node_reports(
         for run in source.runs(since_ms, until_ms):
             replayed = run.reports
             if run.is_cut_by(since_ms, until_ms):
-                replayed = replay_reports(run.recorded, run.read(until_ms), run.clock, since_ms)
+                replayed = _reports_on_part(source, run, since_ms, until_ms)
             for run_report in map(run.clock.correct_report, replayed.run_reports):
                 if since_ms <= run_report.first[1] and run_report.last[1] <= until_ms:
                     _append_run(report, run_report, last)
@@ -41,6 +41,14 @@ def node_reports(
             report.gaps += replayed.gaps
         reports.append(report)
     return reports
+
+
+def _reports_on_part(
+    source: Recording, run: TimedRun, since_ms: int, until_ms: int
+) -> ReplayedReports:
+    if not source.force_replay and (derived := partial_report(run, since_ms, until_ms)):
+        return ReplayedReports([derived], [])
+    return replay_reports(run.recorded, run.read(until_ms), run.clock, since_ms)
 
 
 def _append_run(report: NodeReport, later: RunReport, last: tuple[int, int] | None) -> None:

@@ -6,7 +6,7 @@ A `Recording` takes and returns times on the common timeline of `node/analysis/c
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import closing
 from functools import cached_property
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 from pathlib import Path
 from typing import TypeAlias
 
@@ -75,6 +75,29 @@ class TimedRun(msgspec.Struct, frozen=True):
     clock: RunClock
     play_sessions: Sequence[tuple[int, int]]
 
+    @property
+    def is_replayable(self) -> bool:
+        """True if the run has reports, and no part of it is known to be damaged or foreign."""
+        reports = self.reports
+        is_whole = len(self.recorded.segments) == len(self.recorded.parts)
+        return (
+            is_whole and bool(reports.run_reports) and not (reports.gaps or reports.is_transcribed)
+        )
+
+    @property
+    def is_continuation(self) -> bool:
+        """True if the process that recorded the previous run also recorded this one."""
+        return any(each.same_process for each in self.reports.run_reports[:1])
+
+    @property
+    def height(self) -> int:
+        """The height of the last block that was final in this run, or 0 if it is unknown."""
+        return max((each.report.height for each in self.reports.run_reports), default=0)
+
+    def length_before(self, ms: int) -> int:
+        """Return the number of segments through the last report that was saved before a time."""
+        return self.recorded.split(lambda each: self.clock.correct(each.last[1]) >= ms)[0]
+
     def is_cut_by(self, since_ms: int, until_ms: int) -> bool:
         """Return True if a range of times begins or ends within a play session of this run."""
         return any(
@@ -87,11 +110,16 @@ class TimedRun(msgspec.Struct, frozen=True):
 
         `until_ms` itself is a time on the common timeline of all nodes' recordings.
         """
-        correct = self.clock.input_corrector()
-        for entry in self.recorded.read():
-            if isinstance(entry, Input) and correct(entry).wall_ms > until_ms:
-                return
-            yield entry
+        if until_ms >= TIME_MS_MAX:
+            return self.recorded.read()
+        clock = SteadyClock()
+
+        def is_in_time(entry: Entry | Gap) -> bool:
+            return not isinstance(entry, Input) or (
+                self.clock.correct(clock.read(entry.mono_ms, entry.wall_ms)) <= until_ms
+            )
+
+        return takewhile(is_in_time, self.recorded.read())
 
 
 class Recording(msgspec.Struct, frozen=True, dict=True):
@@ -100,6 +128,12 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
     data_dir: Path
     force_replay: bool = False
     """True if the reports that the node saved are ignored."""
+    excerpt_of: tuple[Recording, list[TimedRun]] | None = None
+    """The whole recording, and the runs that stand in for its own."""
+
+    def with_runs(self, runs: list[TimedRun]) -> Recording:
+        """Return this recording with shortened runs (see `node/analysis/excerpts.py`)."""
+        return replace(self, excerpt_of=(self, runs))
 
     @property
     def files(self) -> list[Path]:
@@ -115,6 +149,8 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
     @cached_property
     def _snapshot(self) -> tuple[list[RecordedRun], bool]:
         """The runs, and whether the node ran. It may start or stop while the files are read."""
+        if self.excerpt_of:
+            return self.excerpt_of[0]._snapshot  # noqa: SLF001
         was_locked = is_locked(self.data_dir)
         return runs_of(self.files), was_locked or is_locked(self.data_dir)
 
@@ -131,12 +167,13 @@ class Recording(msgspec.Struct, frozen=True, dict=True):
         """
         for run in self.runs(ms + 1):
             if run.play_sessions:
-                is_continued = any(each.same_process for each in run.reports.run_reports[:1])
-                return run.play_sessions[0][0] <= ms or is_continued
+                return run.play_sessions[0][0] <= ms or run.is_continuation
         return self.is_running
 
     @cached_property
     def _runs(self) -> list[TimedRun]:
+        if self.excerpt_of:
+            return self.excerpt_of[1]
         runs, _ = self._snapshot
         saved_by_run = [None if self.force_replay else _sufficient_reports(run) for run in runs]
         unsaved = [run for run, saved in zip(runs, saved_by_run, strict=True) if saved is None]

@@ -478,7 +478,10 @@ def encode_run_events(run: RecordedRun, *, with_frames: bool = False) -> bytes:
     events = [_with_final_block(event) if event.operations else event for event in events]
     groups = batched(events, CHUNK_EVENTS, strict=False)
     chunks = [compress(encode(group), level=1) for group in groups]
-    return encode(RunEvents(builder.slot, builder.names, chunks, gaps))
+    slot, names = builder.slot, builder.names
+    for saved in run.last_reports() if run.is_excerpt else ():  # Members may have joined later.
+        slot, names = saved.report.me, saved.report.names
+    return encode(RunEvents(slot, names, chunks, gaps))
 
 
 def format_event(event: TimelineEvent, names: Sequence[str]) -> str:

@@ -20,6 +20,7 @@ from node.analysis.bet_timeline import explain_bet
 from node.analysis.bundle import memory_allowance, write_bundle
 from node.analysis.diagnostic_notation import diagnostic_lines
 from node.analysis.divergence import compare
+from node.analysis.excerpts import Excerpter
 from node.analysis.html_report import render_report
 from node.analysis.incidents import Kind
 from node.analysis.merge import events_of_tables, tail_events
@@ -46,7 +47,7 @@ from node.analysis.timeline import (
 )
 from node.cli.broken_pipe import BrokenPipeGroup
 from node.cli.options import data_option
-from node.cli.progress import showing_activity
+from node.cli.progress import ProgressLine, showing_activity
 from node.cli.proofs import to_bet_id
 from node.clock import wall_clock_ms
 from node.errors import OperatorError, printable
@@ -346,7 +347,14 @@ def show(
         )
         events = bet_events(_table_of_bet(selection).sources, bet, event_filter, gaps.append)
     elif followed is None:
-        events = events_of_tables(selection.tables, event_filter, gaps.append)
+        tables = (
+            RecordedTable(
+                table.id,
+                Excerpter(table.sources).matching(blocks=blocks, views=views, period=period),
+            )
+            for table in selection.tables
+        )
+        events = events_of_tables([*tables], event_filter, gaps.append)
     else:
         events = tail_events(followed, event_filter)
     with nullcontext() if follow else showing_activity(READING):
@@ -414,8 +422,9 @@ def diff(selection: _Selection) -> int:
         if len(tables) > 1:
             click.echo(f"table {table.short_id}")
         try:
-            with showing_activity(READING):
-                comparison = compare(table.sources)
+            with ProgressLine() as progress:
+                count = partial(progress.count, units="parts of the recordings")
+                comparison = compare(table.sources, count)
         except OperatorError as error:  # Another table may still show a divergence.
             lines: Sequence[str] = str(error).splitlines()
             codes.add(EXIT_INCONCLUSIVE)

@@ -61,11 +61,11 @@ DAMAGED_SEGMENTS_MAX = 8
 
 There is a limit because each attempt to repair a segment may hash the file many times.
 """
-RUN_BYTES_MAX = RING_BYTES_MAX // 8
-"""Size at which the recorder ends a run and starts the next. It holds about 300 rolls.
+RUN_BYTES_MAX = RING_BYTES_MAX // 32
+"""Size after which the recorder starts a new run, at the next snapshot of the replica.
 
 A run is a part of a recording that can be replayed on its own. Replay begins at the start of a run,
-so this limits the time to reach any input to a few seconds.
+so this limits the time to reach any input to that for about 1,000 blocks.
 """
 SEGMENT_ENTRIES_MAX = 100
 """Maximum entries per segment. Encoding and hashing in batches is faster."""
@@ -136,6 +136,7 @@ class RecordingRing:
         """Buffer an entry. It is encoded later, so the caller must not modify it."""
         if entry[0] == RUN_START:
             self.flush(ends_run=True)  # Give each run its own segments, followed by its report.
+            self._run_bytes = 0
         if not self._buffer:
             self._has_entries.set()
         self._buffer.append(entry)

@@ -81,6 +81,8 @@ def test_recording_size_limit_counts_inputs_but_not_the_start_entry(
             recording.append(to_values(deadline_input(1, 40_000)))
             recording.flush()
         assert recording.is_run_too_long()
+        recording.append((RUN_START, b""))
+        assert not recording.is_run_too_long(), "the node would start another run before the flush"
 
 
 def test_incremental_reader_yields_each_entry_once(tmp_path: Path) -> None:
