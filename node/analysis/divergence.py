@@ -7,51 +7,96 @@ differs.
 """
 
 from collections import deque
-from collections.abc import Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from contextlib import closing
+from itertools import starmap
+from typing import TypeAlias
 
 import msgspec
+from msgspec.msgpack import decode, encode
 
 from consensus.crypto.signing import Domain
-from consensus.encoding import DecodeError
+from consensus.encoding import INT_MAX, DecodeError
 from consensus.protocol.effects import Committed
 from consensus.protocol.messages import VoteKind, parse_vote
 from node import __version__
-from node.analysis.sources import Divergence, Recording, RunStarted, Step, Transcribed
+from node.analysis.run_cache import RecordedRun, map_runs_cached
+from node.analysis.sources import (
+    Divergence,
+    Recording,
+    ReplayItem,
+    RunStarted,
+    Step,
+    TimedRun,
+    Transcribed,
+    replay_entries,
+)
 from node.analysis.summary import gap_line
 from node.analysis.timeline import TimelineBuilder, TimelineEvent, format_event
 from node.analysis.transcript import SeenBlock
 from node.errors import OperatorError
+from node.recording.clock_log import SteadyClock
 from node.recording.entries import TIME_MS_MAX
 from node.recording.ring_buffer import Gap
 from node.recording.tape import DivergenceError
 from node.texts import join_names
 from node.time_format import format_exact_time
+from node.views.wording import name_at
 
 CONTEXT_EVENTS = 8
 """Number of events shown before a divergence."""
+OnProgress: TypeAlias = Callable[[int, int], None]
+"""Receives the number of runs that have been replayed, and their total number."""
 
 
-@dataclass(slots=True)
-class _NodeHistory:
-    """The result of replaying one node's recording."""
+class _Decisions(msgspec.Struct, array_like=True):
+    """The result of replaying one or more runs of a node, up to its first divergence.
+
+    Attributes:
+        blocks: Block hash and state root by height. Only a replay gives the root.
+        inferred: The heights that only a transcript has given to own blocks. They prove no
+            difference.
+        gaps: The location and the reason of each `Gap`.
+        divergence_ms: The time at which the current code first differs from the recording.
+    """
+
+    blocks: dict[int, tuple[bytes, bytes]] = {}
+    inferred: set[int] = set()
+    gaps: list[tuple[str, str]] = []
+    divergence_ms: int | None = None
+
+    def add(self, item: ReplayItem, *, is_same_release: bool) -> None:
+        """Another release may decide differently without a fault, so that is only a gap."""
+        if isinstance(item, Step):
+            for effect in item.effects:
+                if isinstance(effect, Committed):
+                    self.blocks[effect.height] = effect.hash, effect.header.state_root
+        elif isinstance(item, Divergence) and is_same_release:
+            self.divergence_ms = item.entry.wall_ms
+        elif isinstance(item, Gap):
+            self.gaps.append((item.location, item.reason))
+        elif isinstance(item, Transcribed):
+            for block in item.findings:
+                if isinstance(block, SeenBlock) and 0 < block.height <= INT_MAX:
+                    self.blocks[block.height] = block.hash, b""
+                    if block.body is None:
+                        self.inferred.add(block.height)
+
+
+class _NodeHistory(_Decisions, kw_only=True):
+    """The decisions in one node's recording."""
 
     source: Recording
     name: str = "?"
-    names: Sequence[str] = ()
-    blocks: dict[int, tuple[str, str]] = field(default_factory=dict)
-    """Block hash and state root by height, in hexadecimal. Only a replay gives the root."""
-    inferred: set[int] = field(default_factory=set)
-    """The heights that only a transcript has given to own blocks. They prove no difference."""
-    divergence: str = ""
-    """Describes where the replay with the current code first differs from the recording, or ""."""
-    divergence_ms: int = 0
-    last_events: deque[TimelineEvent] = field(default_factory=lambda: deque(maxlen=CONTEXT_EVENTS))
-    """The last events before the replay stopped."""
-    gaps: list[Gap] = field(default_factory=list)
 
-    def event_lines(self) -> list[str]:
-        return [format_event(event, self.names) for event in self.last_events]
+    def extend(self, run: TimedRun, later: _Decisions) -> None:
+        self.blocks |= later.blocks
+        self.inferred |= later.inferred
+        self.gaps += later.gaps
+        if later.divergence_ms is not None:
+            self.divergence_ms = run.clock.correct(later.divergence_ms)
+        for report in (each.report for each in run.reports.run_reports):
+            self.name = "?" if report.me is None else name_at(report.names, report.me)
 
 
 class Comparison(msgspec.Struct, frozen=True):
@@ -63,7 +108,9 @@ class Comparison(msgspec.Struct, frozen=True):
     """False if the nodes agree only as far as their recordings can be read and replayed."""
 
 
-def compare(sources: Sequence[Recording]) -> Comparison:
+def compare(
+    sources: Sequence[Recording], on_progress: OnProgress = lambda _done, _total: None
+) -> Comparison:
     """Replay the recordings of two or more nodes of one table, and report the first divergence.
 
     If there is none, report the height up to which the nodes agree.
@@ -72,16 +119,14 @@ def compare(sources: Sequence[Recording]) -> Comparison:
         OperatorError: No divergence was found, but agreement cannot be shown either: one recording
             has no block height in common with the recording that has the most blocks.
     """
-    histories = [_replay_history(source) for source in sources]
-    if diverged := [history for history in histories if history.divergence]:
-        first = min(diverged, key=lambda history: history.divergence_ms)
-        others = [
-            _replay_history(history.source, until_ms=first.divergence_ms)
-            for history in histories
-            if history is not first
-        ]
-        event_lines = [line for history in (first, *others) for line in history.event_lines()]
-        return Comparison(False, (first.divergence, *event_lines))
+    histories = _histories(sources, on_progress)
+    diverged = [(ms, each) for each in histories if (ms := each.divergence_ms) is not None]
+    if diverged:
+        first_ms, first = min(diverged, key=lambda pair: pair[0])
+        divergence, lines = _last_event_lines(first.source)
+        for history in (each for each in histories if each is not first):
+            lines += _last_event_lines(history.source, until_ms=first_ms)[1]
+        return Comparison(False, (divergence, *lines))
     for height in sorted({height for history in histories for height in history.blocks}):
         with_block = [
             each for each in histories if height in each.blocks and height not in each.inferred
@@ -97,7 +142,7 @@ def _agreement_lines(histories: Sequence[_NodeHistory]) -> tuple[str, ...]:
     gap_lines = dict.fromkeys(
         f"gap in {history.name}'s recording: {gap.text}" if gap.location else gap_line(gap.text)
         for history in histories
-        for gap in history.gaps
+        for gap in starmap(Gap, history.gaps)
     )
     heights = []
     for history in histories:
@@ -125,38 +170,53 @@ def _agreement_lines(histories: Sequence[_NodeHistory]) -> tuple[str, ...]:
     )
 
 
-def _replay_history(
+def _histories(sources: Sequence[Recording], on_progress: OnProgress) -> list[_NodeHistory]:
+    """Replay all runs of all nodes, in parallel and without describing their events."""
+    histories = [_NodeHistory(source=source) for source in sources]
+    runs = [(history, run) for history in histories for run in history.source.runs()]
+    recorded = [run.recorded for _, run in runs]
+    with closing(map_runs_cached("decisions", encode_decisions, recorded)) as results:
+        on_progress(0, len(runs))
+        for done, ((history, run), result) in enumerate(zip(runs, results, strict=True), 1):
+            if history.divergence_ms is None:
+                history.extend(run, decode(result, type=_Decisions))
+            on_progress(done, len(runs))
+    return histories
+
+
+def encode_decisions(run: RecordedRun) -> bytes:
+    """Replay a run, and return its encoded `_Decisions` with the node's own steady times."""
+    decisions, is_same_release = _Decisions(), run.release == __version__
+    clock = SteadyClock()
+    for item in replay_entries(run.read(), get_saved=run.last_reports):
+        decisions.add(item, is_same_release=is_same_release)
+        if isinstance(item, Step | Divergence):
+            steady_ms = clock.read(item.entry.mono_ms, item.entry.wall_ms)
+            if decisions.divergence_ms is not None:
+                decisions.divergence_ms = steady_ms
+                break
+    return encode(decisions)
+
+
+def _last_event_lines(
     source: Recording, until_height: int | None = None, until_ms: int = TIME_MS_MAX
-) -> _NodeHistory:
+) -> tuple[str, list[str]]:
     """Replay a recording, stopping at a divergence or at the given height or time.
 
-    Another release may decide differently without a fault, so its divergence is only a gap.
+    Return the description of that divergence or "", and the last events.
     """
-    history, builder, is_same_release = _NodeHistory(source), TimelineBuilder(), True
+    decisions, builder, is_same_release = _Decisions(), TimelineBuilder(), True
+    events, divergence = deque[TimelineEvent](maxlen=CONTEXT_EVENTS), ""
     for item in source.replay(until_ms):
-        history.last_events.extend(builder.events(item))
+        events.extend(builder.events(item))
         if isinstance(item, RunStarted):
             is_same_release = item.start.version == __version__
+        decisions.add(item, is_same_release=is_same_release)
         if isinstance(item, Divergence) and is_same_release:
-            history.divergence = _describe_divergence(item, builder.name)
-            history.divergence_ms = item.entry.wall_ms
+            divergence = _describe_divergence(item, builder.name)
+        if divergence or until_height in decisions.blocks:
             break
-        if isinstance(item, Gap):
-            history.gaps.append(item)
-        if isinstance(item, Step):
-            for effect in item.effects:
-                if isinstance(effect, Committed):
-                    root = effect.header.state_root
-                    history.blocks[effect.height] = effect.hash.hex(), root.hex()
-        for block in item.findings if isinstance(item, Transcribed) else ():
-            if isinstance(block, SeenBlock) and block.height:
-                history.blocks[block.height] = block.hash.hex(), ""
-                if block.body is None:
-                    history.inferred.add(block.height)
-        if until_height in history.blocks:
-            break
-    history.name, history.names = builder.name, builder.names
-    return history
+    return divergence, [format_event(event, builder.names) for event in events]
 
 
 def _difference_lines(height: int, histories: Sequence[_NodeHistory]) -> list[str]:
@@ -164,9 +224,9 @@ def _difference_lines(height: int, histories: Sequence[_NodeHistory]) -> list[st
     lines = [f"the first block that differs is {height}"]
     for history in histories:
         block_hash, root = history.blocks[height]
-        state = f", state root {root[:16]}" * bool(root)
-        lines.append(f"{history.name}: block {block_hash[:16]}{state}")
-        lines += _replay_history(history.source, height).event_lines()
+        state = f", state root {root.hex()[:16]}" * bool(root)
+        lines.append(f"{history.name}: block {block_hash.hex()[:16]}{state}")
+        lines += _last_event_lines(history.source, height)[1]
     return lines
 
 
