@@ -102,7 +102,6 @@ class Excerpter:
 
     def matching(
         self,
-        *,
         blocks: tuple[int, int] | None = None,
         views: tuple[int, int] | None = None,
         period: Period = (0, TIME_MS_MAX),

@@ -1,6 +1,6 @@
 """Index a run without a replay: the times, views and blocks that each of its segments mentions.
 
-This takes about a fortieth of the time of a replay with events (`bench.commands`).
+Most messages are only sliced and looked up, so this is far faster than a replay.
 """
 
 from collections.abc import Hashable, Iterable, Sequence
@@ -104,12 +104,12 @@ class Outliner:
                     times_ms.append(ms - _lateness_ms(entry) if entry.kind == _NOTE else ms)
                     self._add_topics(entry, topics)
             mentions = Mentions()
-            for united, values in zip(
-                (mentions.heights, mentions.views, mentions.subjects, mentions.proposed),
-                zip(*topics, strict=True),
-                strict=False,
-            ):
-                united.update(*values)
+            if topics:
+                heights, views, subjects, proposed = zip(*topics, strict=True)
+                mentions.heights.update(*heights)
+                mentions.views.update(*views)
+                mentions.subjects.update(*subjects)
+                mentions.proposed.update(*proposed)
             if times_ms:  # The correction changes if the clock was set in this segment.
                 mentions.earliest_ms = min(map(run.clock.correct, (min(times_ms), max(times_ms))))
             outline.append(mentions)

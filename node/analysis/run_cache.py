@@ -5,16 +5,13 @@ in the user's cache directory under a hash of the run and of this program's sour
 to either causes a new replay, so a cached result cannot be stale.
 """
 
-import gc
 import os
 import re
 from bisect import bisect_left
 from collections.abc import Callable, Generator, Iterator, Sequence
-from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack, contextmanager, suppress
+from contextlib import ExitStack, suppress
 from functools import cache, cached_property
 from hashlib import blake2b
-from multiprocessing import get_context
 from pathlib import Path
 
 import msgspec
@@ -36,6 +33,7 @@ from node.recording.ring_buffer import Gap, LayoutGap, RingReader, RingSegment, 
 from node.recording.run_summary import RunReport, is_valid_report
 from node.storage.files import write_file
 from node.system import user_directory
+from node.workers import worker_pool
 
 CACHE_BYTES_MAX = 128 << 20
 """Cache size beyond which the oldest files are deleted. It holds about ten full recordings."""
@@ -228,15 +226,10 @@ def map_runs_cached(
         if directory:
             stack.callback(_evict_oldest, directory)
         computed: Iterator[bytes] = map(compute, missing)
-        if len(missing) > 1 and sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
-            stack.enter_context(_safe_import_path())
-            with suppress(OSError, NotImplementedError):  # A sandbox may have no semaphores.
-                pool = ProcessPoolExecutor(
-                    mp_context=get_context("spawn"),
-                    initializer=gc.set_threshold,
-                    initargs=gc.get_threshold(),
-                )
-                computed = stack.enter_context(pool).map(compute, missing)
+        if sum(run.size for run in missing) > PARALLEL_BYTES_MIN:
+            workers = min(len(missing), os.process_cpu_count() or 1)
+            if workers > 1 and (pool := stack.enter_context(worker_pool(workers))):
+                computed = pool.map(compute, missing)
         for run, path, is_cached in zip(runs, paths, cached_flags, strict=True):
             result = _load(path) if path and is_cached else None
             # Not cached, corrupt, or evicted by another process in the meantime.
@@ -246,20 +239,6 @@ def map_runs_cached(
                 if path and run.size >= DISK_BLOCK_BYTES:
                     _store(path, result)
             yield result
-
-
-@contextmanager
-def _safe_import_path() -> Iterator[None]:
-    """Keep the current directory off the import path of worker processes started in this context.
-
-    Otherwise a file there could be imported in place of a standard library module.
-    """
-    previous = os.environ.get("PYTHONSAFEPATH", "")  # Python treats an empty value as unset.
-    os.environ["PYTHONSAFEPATH"] = "1"
-    try:
-        yield
-    finally:
-        os.environ["PYTHONSAFEPATH"] = previous
 
 
 def _store(path: Path, result: bytes) -> None:

@@ -347,14 +347,7 @@ def show(
         )
         events = bet_events(_table_of_bet(selection).sources, bet, event_filter, gaps.append)
     elif followed is None:
-        tables = (
-            RecordedTable(
-                table.id,
-                Excerpter(table.sources).matching(blocks=blocks, views=views, period=period),
-            )
-            for table in selection.tables
-        )
-        events = events_of_tables([*tables], event_filter, gaps.append)
+        events = _events_in(selection.tables, event_filter, gaps.append)
     else:
         events = tail_events(followed, event_filter)
     with nullcontext() if follow else showing_activity(READING):
@@ -365,6 +358,18 @@ def show(
     if is_empty:
         click.echo(f"no {'readable' if gaps else 'recorded'} events match", err=True)
     return _report_gaps(gaps)
+
+
+def _events_in(
+    tables: Sequence[RecordedTable], event_filter: EventFilter, on_gap: Callable[[str], None]
+) -> Iterator[tuple[TimelineEvent, Sequence[str]]]:
+    blocks, views = event_filter.blocks, event_filter.views
+    period = event_filter.since_ms, event_filter.until_ms
+    excerpts = [
+        RecordedTable(table.id, Excerpter(table.sources).matching(blocks, views, period))
+        for table in tables
+    ]
+    yield from events_of_tables(excerpts, event_filter, on_gap)
 
 
 def _event_text(event: TimelineEvent, names: Sequence[str], *, as_json: bool) -> str:
