@@ -1,5 +1,6 @@
 """A pool of worker processes that never outlive their command."""
 
+import gc
 import os
 import signal
 import threading
@@ -25,7 +26,7 @@ def worker_pool(workers: int, start_method: str = "spawn") -> Iterator[ProcessPo
     """
     try:
         pool = ProcessPoolExecutor(
-            min(workers, WORKERS_MAX), get_context(start_method), initializer=_follow_parent
+            min(workers, WORKERS_MAX), get_context(start_method), _follow_parent, gc.get_threshold()
         )
     except OSError, NotImplementedError:  # A sandbox may have no semaphores.
         yield None
@@ -40,8 +41,8 @@ def worker_pool(workers: int, start_method: str = "spawn") -> Iterator[ProcessPo
             raise
 
 
-def _follow_parent() -> None:
-    """Leave Ctrl-C to the parent process, and exit if it is killed."""
+def _follow_parent(*gc_thresholds: int) -> None:
+    """Collect garbage as the parent process does, leave Ctrl-C to it, and exit if it is killed."""
 
     def exit_after_parent() -> None:
         parent = parent_process()
@@ -49,6 +50,7 @@ def _follow_parent() -> None:
         parent.join()
         os._exit(1)
 
+    gc.set_threshold(*gc_thresholds)
     signal.signal(signal.SIGINT, signal.SIG_IGN)
     threading.Thread(target=exit_after_parent, daemon=True).start()
 
