@@ -11,6 +11,7 @@ import pickle
 import socket
 import threading
 import typing
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
@@ -214,12 +215,18 @@ async def test_forked_worker_keeps_neither_the_lock_nor_the_port(tmp_path, seats
         worker.join()
 
 
+def run_asyncio(coroutine):
+    """Run in another thread, because Playwright may already have a loop running in this one."""
+    with ThreadPoolExecutor() as pool:
+        return pool.submit(asyncio.run, coroutine).result()
+
+
 @pytest.mark.parametrize(
     "table", [lambda: local_table(1), lambda: host_table("Anna"), lambda: join_table("", "Ben")]
 )
 def test_error_under_asyncio_names_trio(table):
     with pytest.raises(RuntimeError, match="needs trio"):
-        asyncio.run(table().__aenter__())
+        run_asyncio(table().__aenter__())
 
 
 def test_asyncio_example_passes_on_errors_and_cancellation(tmp_path):
@@ -237,7 +244,7 @@ def test_asyncio_example_passes_on_errors_and_cancellation(tmp_path):
                 async with thread.enter(join_table("hello", "Ben")):
                     pass
 
-    asyncio.run(serve())
+    run_asyncio(serve())
 
 
 def test_asyncio_example_ends_the_block_if_the_node_fails(monkeypatch):
@@ -251,4 +258,4 @@ def test_asyncio_example_ends_the_block_if_the_node_fails(monkeypatch):
             await asyncio.Future()
 
     with pytest.RaisesGroup(pytest.RaisesExc(OperatorError, match="the disk is full")):
-        asyncio.run(serve())
+        run_asyncio(serve())
