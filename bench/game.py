@@ -354,7 +354,7 @@ def compare_commands(hands: int, seed: int) -> dict[str, object]:
 def _run_python(*arguments: str) -> tuple[bytes, float]:
     """Return a Python process's output, and the CPU seconds of it and its children."""
     before = os.times()
-    output = subprocess.check_output([sys.executable, *arguments])
+    output = subprocess.check_output([sys.executable, "-P", *arguments])
     after = os.times()
     user = after.children_user - before.children_user
     return output, user + after.children_system - before.children_system
