@@ -32,6 +32,10 @@ from transport.base import Address
 
 DATA_VARIABLE = "BITCRAPS_HOME"
 DEFAULT_DATA_DIR = system.user_directory("data")
+MESSAGE_LINES_MAX, MESSAGE_CHARS_MAX = 1_000, 64 << 10
+"""How much of standard input is searched for an invite. An email around one is much shorter."""
+INVITES_KEPT, _INVITE_START = 8, "bitcraps"
+"""Each further line of input is tried as the rest of the last invites, but only of this many."""
 
 
 class WholeNumber(click.IntRange):
@@ -249,7 +253,8 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
 
     Raises:
         NoInviteError: Standard input is empty.
-        OperatorError: No invite was given and there is no terminal to ask for one.
+        OperatorError: No invite was given and there is no terminal to ask for one. Or standard
+            input has none within its limits.
     """
     if arguments and arguments != ("-",):
         return parse_invite(" ".join(arguments))
@@ -268,6 +273,7 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
                 return nearby[number - 1].require_invite()
             raise click.UsageError(f"there is no table number {line.strip()}")
         text = f"{text}{line}\n"[-INVITE_CHARS_MAX * 4 :]
+        text = _INVITE_START.join(text.split(_INVITE_START)[-INVITES_KEPT:])
         with suppress(OperatorError):
             return parse_invite(line)  # A complete invite on one line overrides earlier input.
         try:
@@ -280,14 +286,27 @@ def read_invite(arguments: Sequence[str], nearby: Sequence[DiscoveredTable] = ()
     if not arguments:
         prompt = "Table number or invite" if nearby else "Invite"
         return click.prompt(prompt, err=True, value_proc=add_line)
-    while line := sys.stdin.readline(INVITE_CHARS_MAX + 2):
-        if not is_text(line):
-            raise OperatorError(f"cannot read an invite from standard input: {NOT_UTF8}")
+    for line in _input_lines():
         with suppress(click.UsageError):
             return add_line(line)
     if not text.strip():
         raise NoInviteError("no invite: standard input is empty")
     return parse_invite(text)
+
+
+def _input_lines() -> Iterator[str]:
+    """Yield the lines of standard input, long ones in parts. Raises `OperatorError` at a limit."""
+    lines = chars = 0
+    while line := sys.stdin.readline(INVITE_CHARS_MAX + 2):
+        if not is_text(line):
+            raise OperatorError(f"cannot read an invite from standard input: {NOT_UTF8}")
+        lines, chars = lines + 1, chars + len(line)
+        if lines > MESSAGE_LINES_MAX or chars > MESSAGE_CHARS_MAX:
+            raise OperatorError(
+                f"standard input has no invite within the limit of {MESSAGE_LINES_MAX:,} lines "
+                f"and {MESSAGE_CHARS_MAX:,} characters: pass only the invite"
+            )
+        yield line
 
 
 def ask_new_passphrase() -> str:

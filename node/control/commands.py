@@ -170,7 +170,7 @@ def parse_lobby_line(line: str, lobby: LobbyView | None) -> RequestCommand | Hel
     `lobby` is the lobby as the player last saw it, or None if the node has not reached one.
     """
     if len(line) > LINE_CHARS_MAX:
-        return _too_long(line)
+        return _too_long()
     if line.lower().split() == ["join"]:
         return JoinGroup()
     if lobby is None:
@@ -203,8 +203,8 @@ def lobby_help(lobby: LobbyView | None) -> str:
     return f"the table has not started yet: type {own}, `invite`, `invite reset` or `let back NAME`"
 
 
-def _too_long(line: str) -> Refused:
-    return Refused(f"that line has {len(line)} characters; the limit is {LINE_CHARS_MAX}")
+def _too_long() -> Refused:
+    return Refused(f"that line is longer than the limit of {LINE_CHARS_MAX} characters")
 
 
 def not_playable(line: str) -> Refused:
@@ -220,7 +220,7 @@ def parse_line(
     Without `is_terminal`, a refusal suggests only bets and commands that play or vote.
     """
     if len(line) > LINE_CHARS_MAX:
-        return _too_long(line)
+        return _too_long()
     rules = view.current_rules(rules)
     if view.session >= 0 and view.own.seated and _is_plain_bet(line.lower().split(), rules):
         return _parse_bet(tokenize(line), view, rules, is_terminal=is_terminal)

@@ -71,8 +71,10 @@ class Keyboard:
         is_dumb = os.environ.get("TERM") in {"dumb", "unknown"}
         if is_terminal(sys.stdin) and is_terminal(sys.stdout) and not is_dumb:
             await self._read_at_prompt()
-        while True:
-            await self._sender.send(await read_line())
+        line = ""
+        while True:  # A line that is too long is refused before its end, which may never come.
+            line = await _read_line(skips_rest=_is_cut(line))
+            await self._sender.send(line)
 
     async def _read_at_prompt(self) -> None:
         from node.terminal.prompt import run_prompt  # Imported here for a faster start.
@@ -179,13 +181,19 @@ def _columns() -> int:
     return max(COLUMNS_MIN, shutil.get_terminal_size().columns)
 
 
-async def read_line() -> str:
-    """Return the next line of standard input, truncated if too long, or "" at end of input."""
-    return await trio.to_thread.run_sync(_read_line, abandon_on_cancel=True)
+async def _read_line(*, skips_rest: bool) -> str:
+    """Return the start of the next line of standard input, or "" at end of input.
+
+    With `skips_rest`, first read to the end of the current line.
+    """
+
+    def read() -> str:
+        while skips_rest and _is_cut(sys.stdin.readline(_READ_CHARS)):
+            pass
+        return sys.stdin.readline(_READ_CHARS)
+
+    return await trio.to_thread.run_sync(read, abandon_on_cancel=True)
 
 
-def _read_line() -> str:
-    line = rest = sys.stdin.readline(_READ_CHARS)
-    while len(rest) == _READ_CHARS and not rest.endswith("\n"):
-        rest = sys.stdin.readline(_READ_CHARS)
-    return line
+def _is_cut(line: str) -> bool:
+    return len(line) == _READ_CHARS and not line.endswith("\n")

@@ -1,6 +1,7 @@
 """Files and redirected input are read as an editor or a shell saves them."""
 
 import io
+import os
 import sys
 from collections.abc import Callable
 from pathlib import Path
@@ -54,6 +55,30 @@ def test_invite_in_utf16_is_refused_with_advice(monkeypatch):
     redirect_input(monkeypatch, "bitcraps".encode("utf-16"))
     with pytest.raises(OperatorError, match="save it as UTF-8"):
         read_invite(("-",))
+
+
+@pytest.mark.parametrize("data", [b"\n" * 100_000, b"bitcraps5:" + b"A" * 1_000_000], ids=len)
+def test_search_for_an_invite_stops_at_its_limit(monkeypatch, data):
+    redirect_input(monkeypatch, data)
+    with pytest.raises(OperatorError, match="limit of 1,000 lines and 65,536 characters"):
+        read_invite(("-",))
+    assert sys.stdin.read()
+
+
+@pytest.mark.real_os("reads standard input in a thread")
+async def test_long_command_arrives_before_its_end_and_spoils_no_other(monkeypatch):
+    reader, writer = os.pipe()
+    with os.fdopen(reader) as stdin, os.fdopen(writer, "w") as pipe:
+        monkeypatch.setattr(sys, "stdin", stdin)
+        read = Keyboard()
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(read.read_input)
+            print("x" * 1_000, end="", file=pipe, flush=True)
+            assert await read() == "x" * 202
+            print("x\nsit", file=pipe)
+            pipe.close()
+            assert [await read(), await read()] == ["sit\n", ""]
+            nursery.cancel_scope.cancel()
 
 
 @pytest.mark.real_os("reads standard input in a thread")

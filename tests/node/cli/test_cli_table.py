@@ -503,7 +503,7 @@ def test_demo_is_playable_at_a_terminal(tmp_path: Path) -> None:
     terminal.type("")
     terminal.read_until(r"Player +Buy-ins")
     terminal.type("x" * 500)
-    terminal.read_until(r"that line has 202 characters; the limit is 200")
+    terminal.read_until(r"that line is longer than the limit of 200 characters")
     terminal.type("help")
     terminal.read_until(r"quit +end the demo and stop its bots")
     terminal.type("")
