@@ -83,6 +83,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
         qr: Print the invite as a QR code too.
         prints_invite: Print the invite once the table runs, because no lobby waits for players.
         how_to_start: The words shown to a host before "to begin when everyone is here".
+        how_to_rejoin: The sentence that tells a player who quits how to return to the game.
     """
 
     node: NodeOptions = msgspec.field(default_factory=NodeOptions)
@@ -94,6 +95,7 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
     qr: bool = False
     prints_invite: bool = False
     how_to_start: str = "Type `start`"
+    how_to_rejoin: str = QUIT_STOPS_NODE.way_back
 
     @property
     def is_interactive(self) -> bool:
@@ -185,7 +187,8 @@ async def run_node(
                 nursery.start_soon(at_table)
             await _start_servers(node, servers, options, nursery)
             if read is not None:
-                await play(Control(node), read, QUIT_STOPS_NODE)
+                quit_texts = replace(QUIT_STOPS_NODE, way_back=options.how_to_rejoin)
+                await play(Control(node), read, quit_texts)
                 node.go_home()
         await node.wait_stopped()
 

@@ -294,6 +294,8 @@ def _last_served(data_dir: DataDir, keys: Keys | None, group: bytes | str) -> St
 def _run(
     data_dir: DataDir, keys: Keys | None, options: RunOptions, begin: Callable[[Node], None]
 ) -> None:
+    if given_options("new_game"):
+        options = replace(options, how_to_rejoin="To rejoin, run the command without --new-game.")
     serve = partial(run_node, data_dir, keys, options, begin, has_terminal=options.is_interactive)
     run_until_ended(serve, exit_on_eof=options.exit_on_eof)
 

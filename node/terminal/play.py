@@ -248,11 +248,15 @@ class Terminal:
 
     async def _quit(self) -> None:
         """Carry out `quit`, and set `has_quit`."""
+        has_ended = False  # The view may not show yet that leaving has ended the game.
         if self._quit_texts.leaves_table:
             self._show("  Leaving the table...\n")
             self._is_quitting = True
-            self._show(f"  {leave_text(await self._node.call(LeaveTable()))}\n")
-        texts = quit_messages(self._view, self._pending_lines, self._quit_texts)
+            reply = await self._node.call(LeaveTable())
+            has_ended = reply.ended
+            self._show(f"  {leave_text(reply)}\n")
+        view = replace(self._view, ended=True) if has_ended else self._view
+        texts = quit_messages(view, self._pending_lines, self._quit_texts)
         self._show("".join(f"  {text}\n" for text in texts))
         self.has_quit = True
 

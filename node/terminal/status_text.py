@@ -27,12 +27,14 @@ class QuitTexts(msgspec.Struct, frozen=True):
     Attributes:
         help: The description of `quit` in the help.
         farewell: The message that is printed on quitting.
+        way_back: How to rejoin. It follows `farewell` if the player is still in a running game.
         leaves_table: Whether quitting gives up the seat and the vote, and stops the node.
         ends_table: Whether quitting ends the table.
     """
 
     help: str
     farewell: str
+    way_back: str = ""
     leaves_table: bool = False
     ends_table: bool = False
 
@@ -42,8 +44,9 @@ QUIT_DETACHES = QuitTexts(
     "Your node keeps running. Come back with `bitcraps play`.",
 )
 QUIT_STOPS_NODE = QuitTexts(
-    "leave the table and stop your node; the same command rejoins",
-    "Your node is stopping. Run the same command to rejoin.",
+    "leave the table and stop your node",
+    "Your node is stopping.",
+    "Run the same command to rejoin.",
     leaves_table=True,
 )
 
@@ -65,7 +68,8 @@ def quit_messages(view: TableView, pending: Sequence[str], quit_texts: QuitTexts
             )
         if pending:
             yield f"Still pending, and will go through when play resumes: {', '.join(pending)}."
-    yield quit_texts.farewell
+    can_rejoin = quit_texts.way_back and not (view.ended or view.own.removed)
+    yield f"{quit_texts.farewell} {quit_texts.way_back}" if can_rejoin else quit_texts.farewell
 
 
 def _slots_named(name: str, view: TableView) -> list[int]:

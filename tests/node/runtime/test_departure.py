@@ -77,6 +77,14 @@ async def test_quit_that_stalls_the_table_leaves_the_others_with_continue() -> N
         nursery.cancel_scope.cancel()
 
 
+async def test_quit_that_ends_the_game_promises_no_return() -> None:
+    async with local_table(1) as (alone,):
+        driver = TerminalDriver(Control(node_of(alone)), QUIT_STOPS_NODE)
+        driver.type("quit")
+        await driver.run()
+        await driver.expect("Your node is stopping.\n")
+
+
 async def test_one_of_two_who_leaves_is_absent_and_the_bets_stay_up() -> None:
     async with local_table(2, rules=UNTIMED_RULES) as (stays, leaves):
         for player in stays, leaves:
