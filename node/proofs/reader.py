@@ -2,10 +2,12 @@
 
 A known state is the start of a table, a stored snapshot, or a block in a `BlockCache`. A snapshot
 must match the state root of its block. The blocks before it are not checked: an audit does that.
+On the way to a distant block, the votes are not verified, because its certificate implies them.
 """
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import suppress
+from functools import partial
 
 from consensus.crypto.signing import key_id
 from consensus.light_client import TrustedEpoch
@@ -28,6 +30,8 @@ from node.texts import join_names
 
 WAYPOINT_BLOCKS = 128
 """The distance between two cached states. Executing that many blocks takes about 0.1 s."""
+CERTIFIED_BLOCKS = 64
+"""The blocks before a wanted one whose votes are verified. A roll's proof needs one of them."""
 ROLL_BLOCKS_CACHED = 64
 """The latest blocks that closed or settled a roll, which is enough for the rolls on a screen."""
 CACHE_BYTES_MAX, CACHE_BLOCKS_MIN = 12 << 20, 3
@@ -78,12 +82,16 @@ class BlockCache:
         """Start without blocks."""
         self._rolls, self._waypoints = _Blocks(), _Blocks()
 
-    def add(self, block: ReplayedBlock, *, is_waypoint: bool = False) -> None:
+    def add(self, block: ReplayedBlock, *, is_certified: bool, is_waypoint: bool = False) -> None:
         """Keep a block if the proof of a roll needs it, or if a replay may start there."""
-        if block.state.result.rolls or block.state.result.closed:
+        if is_certified and (block.state.result.rolls or block.state.result.closed):
             self._rolls.add(block, ROLL_BLOCKS_CACHED)
         if is_waypoint or block.header.height % WAYPOINT_BLOCKS == 0:
             self._waypoints.add(block, CACHE_BYTES_MAX // STATE_BYTES)
+
+    def roll_block(self, height: int) -> ReplayedBlock | None:
+        """Return the certified block at a height, if it closed or settled a roll and is kept."""
+        return self._rolls[height][0] if height in self._rolls else None
 
     def latest(self, first: int, last: int) -> ReplayedBlock | None:
         """Return the highest block from the height `first` to `last`, or None."""
@@ -106,7 +114,10 @@ class GameReader:
         self._cache = BlockCache() if cache is None else cache
 
     def steps(self, height: int = 0) -> Iterator[GameStep]:
-        """Yield the steps from the nearest known state below `height`, without skipped blocks."""
+        """Yield the steps from the nearest known state below `height`, without skipped blocks.
+
+        Those below `height` only lead there, and may lack a valid certificate.
+        """
         for move in self.lineage.moves:
             if move.state.height > height and (earlier := self.lineage.table_before(move)):
                 with suppress(MissingError):  # The move has the state after these blocks.
@@ -117,7 +128,7 @@ class GameReader:
 
     def step_at(self, height: int) -> GameStep | None:
         """Return the step at a height, or None if the node has skipped it or not reached it."""
-        if cached := self._cache.latest(height, height):
+        if cached := self._cache.roll_block(height):
             return cached
         step = next((step for step in self.steps(height) if step.state.height >= height), None)
         return step if step is not None and step.state.height == height else None
@@ -180,14 +191,17 @@ class GameReader:
     def _snapshot_states(
         self, table: Table, chain: StoredChain
     ) -> Iterator[tuple[Descriptor, ChainState]]:
-        for snapshot in _snapshots_of(chain):
-            yield table.descriptor, self._restore(table, chain, snapshot).state
+        """Yield the states that follow skipped blocks, and the newest stored one."""
+        for snapshot in (snapshots := _snapshots_of(chain)):
+            if snapshot is snapshots[-1] or chain.final(snapshot.height - 1) is None:
+                yield table.descriptor, self._restore(table, chain, snapshot).state
 
     def _blocks(self, table: Table, chain: StoredChain, height: int) -> Iterator[ReplayedBlock]:
         snapshots = _snapshots_of(chain)
         start = self._start(table, chain, snapshots, min(height - 1, chain.newest))
         reached = table.descriptor.start_height if start is None else start.header.height
-        blocks = self._replay(table, chain, start)
+        certified_from = min(height, chain.newest) - CERTIFIED_BLOCKS
+        blocks = self._replay(table, chain, start, certified_from)
         while reached < chain.newest:  # Not beyond it, because a seal there need not be final.
             try:
                 block = next(blocks)
@@ -196,14 +210,16 @@ class GameReader:
                 if download is None or chain.final(reached + 1) is not None:
                     raise
                 reached = download.height
-                blocks = self._replay(table, chain, self._restore(table, chain, download))
+                start = self._restore(table, chain, download)
+                blocks = self._replay(table, chain, start, certified_from)
                 continue
             reached = block.header.height
-            self._cache.add(block)
+            is_certified = reached >= certified_from
+            self._cache.add(block, is_certified=is_certified)
             self.lineage.on_progress(reached, self.lineage.newest)
             yield block
             if self._should_pause():
-                self._cache.add(block, is_waypoint=True)
+                self._cache.add(block, is_certified=is_certified, is_waypoint=True)
                 raise PausedError
 
     def _start(
@@ -217,15 +233,17 @@ class GameReader:
         return None if snapshot is None else self._restore(table, chain, snapshot)
 
     def _replay(
-        self, table: Table, chain: StoredChain, start: ReplayedBlock | None
+        self, table: Table, chain: StoredChain, start: ReplayedBlock | None, certified_from: int
     ) -> Iterator[ReplayedBlock]:
         context = self.lineage.context_of(table)
         if start is None:
-            return replay(context, start_state(context, table.descriptor, table.start), chain)
+            state = start_state(context, table.descriptor, table.start)
+            return replay(context, state, chain, certified_from=certified_from)
+        resume = partial(replay_from, context, certified_from=certified_from)
         if not start.state.is_sealed:
-            return replay_from(context, start.trusted, start.state, chain, start)
+            return resume(start.trusted, start.state, chain, start)
         trusted = self._epoch(table, chain, start.header.epoch + 1)
-        return replay_from(context, trusted, open_epoch(start.state, trusted.hash), chain)
+        return resume(trusted, open_epoch(start.state, trusted.hash), chain)
 
     def _epoch(self, table: Table, chain: StoredChain, number: int) -> TrustedEpoch:
         if any(epoch not in chain.changes for epoch in range(number)):

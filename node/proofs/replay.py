@@ -160,7 +160,9 @@ def prove_epochs(table: Table, changes: Sequence[bytes], verify: Verify) -> list
     return epochs
 
 
-def replay(context: ChainContext, state: ChainState, chain: StoredChain) -> Iterator[ReplayedBlock]:
+def replay(
+    context: ChainContext, state: ChainState, chain: StoredChain, *, certified_from: int = 0
+) -> Iterator[ReplayedBlock]:
     """Verify, execute and yield every block of a chain, starting with the first.
 
     This does not check that each block is final. For that, call `finality_of`, which finds a
@@ -170,6 +172,7 @@ def replay(context: ChainContext, state: ChainState, chain: StoredChain) -> Iter
         context: The chain id, the table parameters and the signature verification function.
         state: The table's `start_state`.
         chain: The stored blocks.
+        certified_from: See `certified_blocks`.
 
     Raises:
         RefutedError: A block is invalid.
@@ -179,7 +182,7 @@ def replay(context: ChainContext, state: ChainState, chain: StoredChain) -> Iter
     trusted = trust_genesis(context.chain_id, keys, state.height)
     if isinstance(trusted, str):
         raise RefutedError(trusted)
-    yield from replay_from(context, trusted, state, chain)
+    yield from replay_from(context, trusted, state, chain, certified_from=certified_from)
 
 
 def replay_from(
@@ -188,6 +191,8 @@ def replay_from(
     state: ChainState,
     chain: StoredChain,
     after: CertifiedBlock | None = None,
+    *,
+    certified_from: int = 0,
 ) -> Iterator[ReplayedBlock]:
     """Like `replay`, but `state` is that at the start of the epoch `trusted`, or `after` a block.
 
@@ -202,8 +207,9 @@ def replay_from(
         return execution.final.membership.validators(context.chain_id).keys
 
     for block in certified_blocks(
-        trusted, state.time_ms, chain, context.verify, next_keys, after=after
-    ):
+        trusted, state.time_ms, chain, context.verify, next_keys, after=after,
+        certified_from=certified_from,
+    ):  # fmt: skip
         if execution.final.is_sealed:
             opened = open_epoch(execution.final, block.trusted.hash)
             execution = Execution(context, block.trusted.hash, opened, mempool, lambda _state: ())
@@ -226,6 +232,7 @@ def certified_blocks(
     next_keys: Callable[[CertifiedBlock], Sequence[bytes]],
     *,
     after: CertifiedBlock | None = None,
+    certified_from: int = 0,
 ) -> Iterator[CertifiedBlock]:
     """Yield the blocks of a chain after every check of `replay` that needs no execution.
 
@@ -237,12 +244,15 @@ def certified_blocks(
         next_keys: Returns the verified keys of the validators after an epoch's last block. It is
             called after that block was yielded.
         after: A block of that epoch after which to begin instead. `time_ms` is then its time.
+        certified_from: Below this height, only the votes that end an epoch are verified. The caller
+            must go on to a certified block, whose hash covers the earlier ones.
     """
     parent: tuple[BlockHash, Header | None] = (trusted.hash, None)
     if after is not None:
         parent = BlockHash(Digest(after.final.hash)), after.header
     for height in range((after.header if after else trusted).height + 1, chain.newest + 1):
-        block = _certified_block(trusted, parent, chain, height, verify)
+        verify_vote = verify if height >= certified_from else lambda *_: True
+        block = _certified_block(trusted, parent, chain, height, verify_vote)
         if block.header.time_ms <= time_ms:
             raise RefutedError(f"block {height}: its time is not after its parent's")
         yield block

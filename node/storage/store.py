@@ -73,6 +73,10 @@ inserting, whereas a batch frees whole pages.
 """
 SNAPSHOTS_KEPT = 2
 """The newest snapshots that are kept. Downloaded ones stay too, because proofs start there."""
+WAYPOINTS_MAX, WAYPOINT_BYTES_MAX = 64, 2 << 20
+"""Limits on the earlier snapshots that are kept, so that the proof of an old roll need not execute
+the game from its start. Every start reads them. A crowded table has room for only a few.
+"""
 ROW_HASH_BYTES = 16
 _SUM_MODULUS = 2 ** (8 * ROW_HASH_BYTES)
 _LOW_64_BITS = 2**64 - 1
@@ -721,10 +725,21 @@ class NodeStore(Store):
                 manifest.recent[table.name].remove(row_hash)
                 manifest.old[table.name].add(row_hash)
         manifest.base = height
-        newest_query = "SELECT height FROM snapshots ORDER BY height DESC LIMIT ?"
+        self._thin_snapshots()
+
+    def _thin_snapshots(self) -> None:
+        """Delete waypoints until they fit, always the one that leaves the shortest gap."""
         has_parent = "EXISTS (SELECT 1 FROM finals WHERE finals.height = snapshots.height - 1)"
-        where = f"height NOT IN ({newest_query}) AND {has_parent}"
-        self._delete(_SNAPSHOTS, where, (SNAPSHOTS_KEPT,))
+        query = f"SELECT height, length(state), {has_parent} FROM snapshots ORDER BY height"  # noqa: S608
+        rows = self._writer.execute(query).fetchall()
+        heights = [0, *(height for height, _, _ in rows)]
+        sizes = {height: size for height, size, is_own in rows[:-SNAPSHOTS_KEPT] if is_own}
+        while len(sizes) > WAYPOINTS_MAX or sum(sizes.values()) > WAYPOINT_BYTES_MAX:
+            neighbors = zip(heights, heights[1:], heights[2:], strict=False)
+            _, height = min((high - low, own) for low, own, high in neighbors if own in sizes)
+            heights.remove(height)
+            del sizes[height]
+            self._delete(_SNAPSHOTS, "height = ?", (height,))
 
     def _delete(self, table: _Table[LogRecord], where: str, values: Values) -> None:
         query = f"DELETE FROM {table.name} WHERE {where} RETURNING row_hash"  # noqa: S608

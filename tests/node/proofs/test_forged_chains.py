@@ -156,6 +156,32 @@ def test_prover_says_why_an_id_names_no_single_accepted_bet(table: SignedTable) 
             table.prove(bet_id)
 
 
+def test_prover_verifies_only_the_latest_votes_and_their_hashes_cover_the_rest(table, monkeypatch):
+    height = next(result.height for result in table.results if result.rolls)
+
+    def prove(chain):
+        checked = []
+        lineage = Lineage(
+            table.signed_table, chain, lambda *each: checked.append(each) or table.verify(*each)
+        )
+        return Prover(lineage).prove_roll(1, None, height), len(checked)
+
+    expected, all_checks = prove(table.chain)
+    monkeypatch.setattr("node.proofs.reader.CERTIFIED_BLOCKS", 0)
+    assert prove(table.chain)[0] == expected
+    monkeypatch.setattr("node.proofs.reader.CERTIFIED_BLOCKS", 1)
+    assert prove(table.chain)[1] < all_checks
+
+    first = final_of(table, 1)
+    header = encode(replace(old := decode_as(first.header, Header), time_ms=old.time_ms - 1))
+    forged = FinalBlock(block_hash(header), header, first.body, b"")
+    with pytest.raises(RefutedError):
+        prove(with_block(table.chain, 1, forged))
+    last = final_of(table, height)
+    with pytest.raises(RefutedError, match=f"block {height}: "):
+        prove(with_block(table.chain, height, last._replace(certificate=first.certificate)))
+
+
 def test_prover_says_why_a_roll_has_no_proof(
     table: SignedTable, monkeypatch: pytest.MonkeyPatch
 ) -> None:

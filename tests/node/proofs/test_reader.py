@@ -97,22 +97,23 @@ def test_false_snapshot_gives_no_proof(
     assert "the stored snapshot differs" in cli.run("prove", "--roll", 1, code=1)
 
 
-def test_early_and_late_rolls_cost_only_the_blocks_since_a_known_state(
+def test_rolls_of_any_age_cost_only_the_blocks_since_a_known_state(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     game = game_with_download(monkeypatch)
-    root, (first, *_, last) = game.write(tmp_path), records_of(game, BEN, RollLogged)
-    for roll, blocks_max in (first, first.height), (last, 10):
+    root = game.write(tmp_path)
+    for roll in records_of(game, BEN, RollLogged):
         with lineage_of(root, executed := []) as lineage:
             Prover(lineage).prove_roll(roll.number, roll.session, roll.height)
         assert max(executed) == roll.height
-        assert len(executed) <= blocks_max
+        assert len(executed) <= 10
 
 
 def test_reader_that_pauses_after_every_block_executes_each_one_once(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("node.proofs.reader.CACHE_BYTES_MAX", 0)
+    monkeypatch.setattr("node.storage.store.WAYPOINTS_MAX", 0)
     game = game_with_download(monkeypatch)
     root, roll = game.write(tmp_path), records_of(game, BEN, RollLogged)[3]
     cache, proof = BlockCache(), b""

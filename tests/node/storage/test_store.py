@@ -10,6 +10,7 @@ import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing
 from hashlib import sha256
+from itertools import pairwise
 from pathlib import Path
 from tempfile import TemporaryDirectory
 from typing import get_args
@@ -315,7 +316,20 @@ def test_new_epoch_votes_are_loaded_although_the_old_epoch_reached_a_higher_view
     assert journal.load().votes == (vote(501), vote(1, epoch=1))
 
 
-def test_store_keeps_a_downloaded_snapshot_beyond_the_newest_two(journal: NodeStore) -> None:
+@pytest.mark.parametrize(("size", "count"), [(100, 64), (300_000, 6)])
+def test_store_keeps_earlier_snapshots_evenly_spread_within_its_limits(journal, size, count):
+    for height in range(1, 10 + 3 * count):
+        block = block_at(height, height)
+        journal.append([block, final(block), *[snapshot(block, size)] * (height > 1)])
+    journal.check()
+    heights = [each.height for each in journal.all_records(SnapshotLogged)]
+    assert len(heights) == count + store.SNAPSHOTS_KEPT
+    assert heights[-2:] == [height - 1, height]
+    assert max(high - low for low, high in pairwise([0, *heights])) <= 2 * height / count
+
+
+def test_store_keeps_a_downloaded_snapshot_beyond_the_newest_two(journal, monkeypatch):
+    monkeypatch.setattr(store, "WAYPOINTS_MAX", 0)
     for height in (1, 2, 7, 8, 9, 10):
         block = block_at(height, height)
         journal.append(
@@ -325,7 +339,8 @@ def test_store_keeps_a_downloaded_snapshot_beyond_the_newest_two(journal: NodeSt
     assert [each.height for each in journal.all_records(SnapshotLogged)] == [7, 9, 10]
 
 
-def test_store_keeps_two_snapshots_and_loads_from_the_newest(journal: NodeStore) -> None:
+def test_store_keeps_two_snapshots_and_loads_from_the_newest(journal, monkeypatch):
+    monkeypatch.setattr(store, "WAYPOINT_BYTES_MAX", 0)
     blocks = [block_at(height, height) for height in range(1, 11)]
     for block in blocks:
         journal.append([block, final(block), roll(block.height, block.height)])
