@@ -13,7 +13,7 @@ from node.game.receipts import BetResult, ReturnedBet, RollResult
 from node.game.session import GameSession
 from node.game.state import GameState
 from node.replica.membership import SetVote
-from node.views.table import PayoutView, PlayerViews, build_view
+from node.views.table import PayoutView, PlayerViews, build_view, sessions_of
 from tests.node.replica.memberships import make_membership
 
 NAMES = ("anna", "ben")
@@ -126,6 +126,19 @@ def test_view_includes_the_rolls_since_the_last_view_up_to_a_limit() -> None:
             state, rolls, table="t", names=NAMES, me=0, state_root=Digest(bytes(32)), since=since
         )
         assert [roll.number for roll in view.recent_rolls] == [*range(first, 101)], since
+
+
+def test_view_rebuilds_only_the_sessions_that_have_changed():
+    state, cache = GameState.genesis(GameParams(max_sessions=4), 2), PlayerViews()
+    views = []
+    for height, operation in enumerate([CreateSession(1)] * 3 + [Sit(1), Sit(2)], 1):
+        state = state.fork()
+        state.begin_block(height, height, can_close=True)
+        assert not state.apply(0, operation, 0).code
+        state.end_block()
+        views.append(cache.sessions(state))
+        assert views[-1] == tuple(sessions_of(state))
+    assert [new is old for old, new in zip(*views[2:4], strict=True)] == [True, False, True]
 
 
 def test_view_rebuilds_only_the_players_whose_records_have_changed() -> None:
