@@ -71,7 +71,7 @@ class Player:
 
         Raises:
             RefusedError: The table has as many sessions as its rule `max_sessions` allows, which
-                is 1 by default. Or this player has created 32 sessions that are still open.
+                is 1 by default. Or this player has created `sessions_per_player` open sessions.
         """
         table = await self._watcher.table()
         (result,) = await self._watcher.submit(CreateSession(game_named(table.rules.name).number))

@@ -6,6 +6,7 @@ from contextlib import AsyncExitStack, asynccontextmanager
 from functools import partial
 
 import trio
+from msgspec.structs import replace
 
 from node.api.next_table import follow_offers
 from node.api.player import Player
@@ -13,7 +14,7 @@ from node.api.watcher import TableWatcher
 from node.control.control import Control
 from node.control.requests import GetInvite
 from node.errors import OperatorError, unwrap_operator_error
-from node.game.params import encode_params, with_newest_rules
+from node.game.params import decode_params, encode_params, with_newest_rules
 from node.game.registry import DEFAULT_GAME, validate_offered_params, validate_params
 from node.group.admission.policy import Approves
 from node.group.roles.lobby_host import NewTable
@@ -31,6 +32,7 @@ from transport.base import parse_address
 
 LOOPBACK = "127.0.0.1:0"
 """An address that only programs on this computer can reach. Port 0 stands for a free port."""
+_OWN_SESSIONS = "sessions_per_player"
 
 
 @asynccontextmanager
@@ -55,7 +57,8 @@ async def host_table(
         name: The player's nickname, of 1 to 24 characters.
         seats: The number of nodes that start the game, including this one, from 1 to 16.
         rules: The changes to the default rules, such as `{"max_sessions": 10}`. The names are
-            `game`, `buy_in`, `bank`, and those that `bitcraps rules` lists.
+            `game`, `buy_in`, `bank`, and those that `bitcraps rules` lists. Unless it is given,
+            `sessions_per_player` lets one player create all sessions.
         plays_on: Whether the node agrees by itself when another player presses Play again or
             Continue, and follows the group if that has moved on. See also `Player.play_on`.
         data_dir: The directory for the player's keys and tables, as for `--data`. By default, the
@@ -74,7 +77,7 @@ async def host_table(
         if (table := _unfinished_table(node)) is None:
             title = default_table_name(config.nickname)
             node.host(config, NewTable(name=title, params=params, seats=seats))
-        elif with_newest_rules(table.descriptor.params) == params:
+        elif _has_rules(table, params, rules or {}):
             node.resume(config, table)
         else:
             raise OperatorError(
@@ -180,12 +183,23 @@ async def _encode_rules(rules: Mapping[str, int | str], seats: int) -> bytes:
         raise OperatorError(f"a table starts with 1 to {MEMBERS_MAX} nodes, not {seats}")
     defaults, _ = parse_params(DEFAULT_GAME, ())
     params = change_params(defaults, [f"{name}={value}" for name, value in rules.items()])
+    if _OWN_SESSIONS not in rules and params.max_sessions > params.sessions_per_player:
+        params = replace(params, sessions_per_player=params.max_sessions)
     encoded = encode_params(params)
     if problem := validate_params(params, seats):
         raise OperatorError(problem)
     if problem := await trio.to_thread.run_sync(validate_offered_params, encoded):
         raise OperatorError(f"house rules: {problem}")
     return encoded
+
+
+def _has_rules(table: Table, params: bytes, rules: Mapping[str, int | str]) -> bool:
+    """Return True if a stored table fits `rules`, whose encoding is `params`."""
+    stored = decode_params(with_newest_rules(table.descriptor.params))
+    wanted = decode_params(params)
+    if _OWN_SESSIONS not in rules:  # The app and version 0.6.0 have another default.
+        wanted = replace(wanted, sessions_per_player=stored.sessions_per_player)
+    return stored == wanted
 
 
 def _unfinished_table(node: Node) -> Table | None:

@@ -71,7 +71,7 @@ class TableWatcher:
     @property
     def latest(self) -> OpenTable:
         """The last result of `table`, which may have closed since."""
-        assert self._table is not None, "`table` has returned"
+        assert self._table is not None, "the node has caught up with a table"
         return self._table
 
     @property

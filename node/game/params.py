@@ -106,8 +106,16 @@ class GameParams(Record, frozen=True):
         ),
     ] = 1
     """With more than one, a player who is behind can roll alone, at any speed, until they lead."""
-    sessions_per_player: Annotated[int, msgspec.Meta(ge=1, le=SESSIONS_MAX)] = 32
-    """The most open sessions that one player may have created."""
+    sessions_per_player: Annotated[
+        int,
+        msgspec.Meta(ge=1, le=SESSIONS_MAX),
+        RuleHelp(
+            "Sets of dice for one player",
+            "sets",
+            "Maximum number of the sets in play that one player may have opened.",
+        ),
+    ] = 32
+    """It keeps one player from taking all sessions of a large table."""
     operations_per_block: Annotated[int, msgspec.Meta(ge=1, le=65_536)] = 4_096
     """The most game operations by one player in one block. Further ones are refused."""
     bets_per_seat: Annotated[int, msgspec.Meta(ge=1, le=256)] = 64

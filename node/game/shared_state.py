@@ -159,7 +159,8 @@ class SharedState(msgspec.Struct, eq=False):
             if session is not None and player in session.seat_of:
                 seat = session.seats[session.seat_of[player]]
                 assert seat is not None, f"player {player} has an empty seat"
-                chips += sum(bet.chips for bet in seat.bets.values())
+                for bet in seat.bets.values():
+                    chips += bet.chips
         return chips
 
     def needs_roll(self) -> bool:

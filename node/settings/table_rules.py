@@ -98,9 +98,16 @@ def _labeled_settings(
             if name in quick and quick[name] < getattr(record, name):
                 shorter = _shown_value(name, rule, quick[name], game.formats)
                 value = Text("setting_quick", {"usual": value, "quick": shorter})
-            if keeps_ignored or is_in_effect(params, name):
+            if keeps_ignored or _is_worth_showing(params, name):
                 settings.append(_setting(rule.label, value))
     return tuple(settings)
+
+
+def _is_worth_showing(params: GameParams, name: str) -> bool:
+    if name == "sessions_per_player":  # At most tables, the default is never reached.
+        limit = params.sessions_per_player
+        return limit < params.max_sessions or limit != _TABLE_RULES[name]
+    return is_in_effect(params, name)
 
 
 def _setting(label: Wording, value: Wording | int) -> Wording:

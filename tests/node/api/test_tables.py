@@ -125,6 +125,19 @@ async def test_host_returns_to_its_table_with_its_directory_and_its_own_invite(
         assert (await (await again.sit()).roll()).number == 1
 
 
+async def test_one_program_creates_all_sessions_unless_a_rule_limits_it(tmp_path):
+    rules = {**UNTIMED_RULES, "max_sessions": 40}
+    async with host_table("Anna", rules=rules) as anna:
+        assert [(await anna.create_session()).number for _ in range(40)] == [*range(40)]
+    host = partial(host_table, "Anna", data_dir=tmp_path / "anna")
+    async with host(rules={**rules, "sessions_per_player": 32}) as anna:
+        for _ in range(32):
+            await anna.create_session()
+    async with host(rules=rules) as anna:  # As with a game that version 0.6.0 has stored.
+        with pytest.raises(RefusedError, match="32"):
+            await anna.create_session()
+
+
 async def test_programs_that_are_run_again_return_to_their_game(tmp_path: Path) -> None:
     host = partial(host_table, "Anna", seats=2, data_dir=tmp_path / "anna")
     join = partial(join_table, name="Ben", data_dir=tmp_path / "ben")

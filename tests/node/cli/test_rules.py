@@ -31,7 +31,7 @@ def test_every_table_parameter_that_the_rule_option_can_set_has_help_text() -> N
     without_help = set(GameParams.__struct_fields__) - set(rule_help(GameParams))
     assert without_help == {
         "version", "buy_in", "bank", "rules", "barred",
-        "reserve_bp", "sessions_per_player", "operations_per_block", "bets_per_seat",
+        "reserve_bp", "operations_per_block", "bets_per_seat",
     }  # fmt: skip
 
 
