@@ -144,7 +144,7 @@ def is_own(path: Path) -> bool:
     return sys.platform == "win32" or path.lstat().st_uid == os.geteuid()
 
 
-def is_link(path: Path) -> bool:
+def is_link(path: Path | os.DirEntry[str]) -> bool:
     """Return True for a symbolic link or a Windows junction, and False for a missing file."""
     return path.is_symlink() or path.is_junction()
 

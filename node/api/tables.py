@@ -204,7 +204,7 @@ def _has_rules(table: Table, params: bytes, rules: Mapping[str, int | str]) -> b
 
 def _unfinished_table(node: Node) -> Table | None:
     """Return the node's current table, if its player has hosted it and can still play there."""
-    game = current_game(node.data_dir)
+    game = current_game(node.data_dir, node.results)
     return game.unfinished_table if game and game.group in node.results.labels.hosted else None
 
 

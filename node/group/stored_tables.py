@@ -21,6 +21,7 @@ from node.replica.replica import Replica
 from node.results.result_keeper import ResultKeeper, is_stored
 from node.results.result_store import ResultStore
 from node.results.stored_games import StoredGame, list_games
+from node.results.summary import Status
 from node.runtime.runtime import replica_setup
 from node.storage.config import DataDir
 from node.storage.encryption import read_own_shares, without_secrets
@@ -31,8 +32,10 @@ from node.storage.internet import (
 )
 from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
+from node.storage.result_mark import is_marked, set_mark
 from node.storage.store import STORE_FILE, Store
 from node.storage.table_file import Table, load_table, save_table
+from node.storage.wal import read_entries
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.texts import Text
 
@@ -128,9 +131,13 @@ def recover_results(
     for message in results.damaged:
         log.warning("result skipped reason=%s", message)
     for chain_id in data_dir.table_ids():
-        table_dir, stored = data_dir.table_dir(chain_id), results.own(chain_id)
+        stored = results.own(chain_id)
         has_other_rules = stored is not None and stored.summary.rules_version not in KNOWN_RULES
-        if chain_id == running or has_other_rules or not exists(table_dir.table):
+        has_ended = stored is not None and stored.summary.status == Status.ENDED
+        if chain_id == running or has_other_rules or has_ended:
+            continue
+        table_dir = data_dir.table_dir(chain_id)
+        if (stored and is_marked(table_dir, stored.id)) or not exists(table_dir.table):
             continue
         try:
             with closing(open_for_reading(table_dir.root)) as store:
@@ -139,6 +146,10 @@ def recover_results(
                 is_left = stored and stored.summary.height == height and results.has_left(chain_id)
                 if not (is_behind or is_left or is_stored(results, chain_id, height)):
                     _write_result(results, load_table(table_dir.table), store, data_dir, keys)
+                # On a full disk, the newest blocks stay in the write-ahead log.
+                is_whole = next(read_entries(table_dir.root, store.position), None) is None
+            if is_whole and is_stored(results, chain_id, height) and (own := results.own(chain_id)):
+                set_mark(table_dir, own.id)
         except (OperatorError, DecodeError) as error:
             log.info("result not updated table=%s reason=%s", chain_id[:4].hex(), error)
 

@@ -103,6 +103,8 @@ class Game:
         self, held: Sequence[HeldResult], best: Sequence[HeldResult], choices: Sequence[bytes]
     ) -> HeldResult | None:
         """Return the table that the player opened or confirmed last, or else the largest branch."""
+        if len(best) == 1:
+            return best[0]
         in_order = sorted(best, key=lambda each: (len(each.result.origins), each.rank))
         tables = {each.summary.chain_id: each for each in in_order}
         clicked = {table: each for table, each in tables.items() if self._has_attended(table)}

@@ -11,6 +11,7 @@ result from a later block of that table.
 
 from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
+from itertools import chain
 from pathlib import Path
 
 from msgspec.structs import replace
@@ -91,7 +92,9 @@ class ResultStore:
         self._only_game = (b"", b"") if is_limited else None  # With its group's id first.
         self._other_games: dict[tuple[bytes, bytes], list[Path]] = {}  # Their files.
         self._tables: dict[bytes, list[HeldResult]] = {}
-        self._loaded: dict[bytes, list[Path]] = {}
+        self._loaded: dict[bytes, list[HeldResult]] = {}  # Before they were merged.
+        self._groups: dict[bytes, list[HeldResult]] = {}
+        self._opened: dict[tuple[bytes, bytes], bytes] = {}  # By group and game, the last table.
         self._tallies: dict[bytes, Tally] = {}
         self._people: dict[bytes, People] = {}
         self._stacks: dict[tuple[bytes, bytes], dict[str, int]] = {}
@@ -109,7 +112,7 @@ class ResultStore:
     def _load(self, paths: Iterable[Path]) -> None:
         """Replace the results in memory with those in the files `paths`."""
         tables: dict[bytes, list[HeldResult]] = {}
-        for path in sorted(paths):
+        for path in sorted(paths, key=str):
             try:
                 held = read_record(path, _TAG, FILE_BYTES_MAX, HeldResult, remedy=_REMEDY)
             except OperatorError as error:
@@ -120,8 +123,8 @@ class ResultStore:
                 tables.setdefault(summary.chain_id, []).append(held)
             else:
                 self._other_games.setdefault((summary.group, summary.game), []).append(path)
-        self._loaded = {key: [*map(self._path, held)] for key, held in tables.items()}
-        self._tables = {chain_id: merge(held) for chain_id, held in tables.items()}
+        self._loaded = {chain_id: held for chain_id, held in tables.items() if len(held) > 1}
+        self._tables = tables | {chain_id: merge(held) for chain_id, held in self._loaded.items()}
         self._clear_caches()
 
     def limit_to(self, group: bytes, game: bytes) -> None:
@@ -132,7 +135,7 @@ class ResultStore:
         if (group, game) == self._only_game:
             return
         for chain_id, table in self._tables.items():
-            paths = {*self._loaded.get(chain_id, ()), *map(self._path, table)}
+            paths = {*map(self._path, (*self._loaded.get(chain_id, ()), *table))}
             summary = table[0].summary
             self._other_games.setdefault((summary.group, summary.game), []).extend(paths)
         self._only_game = group, game
@@ -156,7 +159,8 @@ class ResultStore:
         """Return which of a group's results count."""
         if group in self._tallies:
             return self._tallies[group]
-        tally = Tally(self.held(group), own_identity(self.all()), self.labels.choices)
+        me = own_identity(chain.from_iterable(self._tables.values()))
+        tally = Tally(self.held(group), me, self.labels.choices)
         if tally.games:  # A peer can name any number of other groups.
             self._tallies[group] = tally
         return tally
@@ -185,7 +189,12 @@ class ResultStore:
 
     def held(self, group: bytes) -> list[HeldResult]:
         """Return all stored game results of a group, including unconfirmed and rejected ones."""
-        return [held for held in self.all() if held.summary.group == group]
+        if not self._groups:
+            groups: dict[bytes, list[HeldResult]] = {}
+            for held in self.all():
+                groups.setdefault(held.summary.group, []).append(held)
+            self._groups = groups
+        return [*self._groups.get(group, ())]
 
     def count_waiting(self, group: bytes) -> int:
         """Count a group's results from peers that await the player's confirmation or rejection."""
@@ -344,8 +353,10 @@ class ResultStore:
         return self._last_opened(own.summary.group, own.summary.game) not in {chain_id, None}
 
     def _last_opened(self, group: bytes, game: bytes) -> bytes | None:
-        opened = (own.summary for own in map(self.own, reversed(self.labels.choices)) if own)
-        return next((s.chain_id for s in opened if (s.group, s.game) == (group, game)), None)
+        if not self._opened:
+            opened = (own.summary for own in map(self.own, self.labels.choices) if own)
+            self._opened = {(each.group, each.game): each.chain_id for each in opened}
+        return self._opened.get((group, game))
 
     def _choose(self, choice: bytes) -> None:
         others = (other for other in self.labels.choices if other != choice)
@@ -451,11 +462,13 @@ class ResultStore:
     def _set_labels(self, **changes: object) -> None:
         labels = replace(self.labels, **changes)
         write_atomic(self._directory / LABELS_FILE, _LABELS_TAG, encode(labels), replace=True)
+        tallies = dict(self._tallies) if labels.choices == self.labels.choices else {}
         self.labels = labels
         self._clear_caches()
+        self._tallies.update(tallies)  # No other label affects them.
 
     def _clear_caches(self) -> None:
-        for cache in (self._tallies, self._people, self._stacks):
+        for cache in (self._groups, self._opened, self._tallies, self._people, self._stacks):
             cache.clear()
 
     def _counts(self, group: bytes) -> list[HeldResult]:
@@ -486,7 +499,7 @@ class ResultStore:
         self._clear_caches()
         kept = {*map(self._path, new)}
         # A power cut can bring back the file of a replaced result, which `old` does not have.
-        for path in dict.fromkeys((*self._loaded.pop(chain_id, ()), *map(self._path, old))):
+        for path in dict.fromkeys(map(self._path, (*self._loaded.pop(chain_id, ()), *old))):
             if path not in kept:
                 with suppress(OSError):  # The next load merges the file away again.
                     system.remove(path)

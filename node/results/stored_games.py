@@ -1,8 +1,10 @@
 """The games in a data directory, as known from its tables and its results."""
 
+import os
 import shutil
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import closing, suppress
+from pathlib import Path
 
 import msgspec
 from msgspec.structs import replace
@@ -29,7 +31,7 @@ from node.storage.config import (
     require_no_links,
     require_not_exported,
 )
-from node.storage.files import LOCK_FILE, exists, is_present, list_directory, lock_data_dir
+from node.storage.files import LOCK_FILE, exists, is_present, list_entries, lock_data_dir
 from node.storage.internet import InternetOptions
 from node.storage.journal import open_for_reading
 from node.storage.relay_only import load_relay_only, save_relay_only
@@ -44,6 +46,8 @@ from node.storage.table_file import (
 )
 from node.storage.watermark import WATERMARK_FILE, SigningWatermark
 from node.texts import Text
+
+_INTERNET_FILE = TableDir(Path()).internet.name
 
 
 class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
@@ -117,16 +121,20 @@ class StoredGame(msgspec.Struct, frozen=True, kw_only=True):
         return None if self.has_ended or self.is_superseded else self.table
 
 
-def list_games(data_dir: DataDir, results: ResultStore) -> list[StoredGame]:
+def list_games(
+    data_dir: DataDir, results: ResultStore, wanted: Callable[[bytes], bool] = lambda _id: True
+) -> list[StoredGame]:
     """Return a `StoredGame` for each table that this player attended, oldest first.
+
+    `wanted` selects tables by id. Only a selected table can supersede another.
 
     Raises `OperatorError` if the data directory cannot be read.
     """
     games = []
     current = data_dir.current()
     attended = {held.summary.chain_id for held in results.all() if held.source == Source.OWN}
-    own = {chain_id: held.summary for chain_id in attended if (held := results.counting(chain_id))}
-    for chain_id in {*own, *data_dir.table_ids()}:
+    own = {key: held.summary for key in filter(wanted, attended) if (held := results.counting(key))}
+    for chain_id in {*own, *filter(wanted, data_dir.table_ids())}:
         table_dir, summary = data_dir.table_dir(chain_id), own.get(chain_id)
         group, name, time_ms = (
             (summary.group, summary.name, summary.time_ms) if summary else (b"", "", 0)
@@ -177,17 +185,28 @@ def _in_order(games: Iterable[StoredGame], results: ResultStore) -> list[StoredG
     return interleave((others, *ordered), lambda game: game.time_ms)
 
 
-def current_game(data_dir: DataDir) -> StoredGame | None:
+def current_game(data_dir: DataDir, results: ResultStore | None = None) -> StoredGame | None:
     """Return the current table's entry of `list_games`, or None if it has no readable table.
 
-    Only the results of that game are held in memory. Raises `OperatorError` as `list_games` does.
+    Without `results`, only those of that game are held in memory. Raises `OperatorError` as
+    `list_games` does.
     """
-    results = ResultStore(data_dir.results, b"", is_limited=True)
-    current = latest_game(game for game in list_games(data_dir, results) if game.is_current)
-    if current is None:
+    if (table_dir := data_dir.current()) is None:
         return None
-    results.limit_to(*current.game)
-    return next(game for game in list_games(data_dir, results) if game.is_current)
+    has_rivals = is_present(table_dir.superseded)  # Otherwise no other table takes precedence.
+
+    def find(results: ResultStore) -> StoredGame | None:
+        games = list_games(
+            data_dir, results, lambda chain_id: has_rivals or chain_id.hex() == table_dir.root.name
+        )
+        return next((game for game in games if game.is_current and game.table), None)
+
+    if results is None:
+        results = ResultStore(data_dir.results, b"", is_limited=True)
+        if (current := find(results)) is None:
+            return None
+        results.limit_to(*current.game)
+    return find(results)
 
 
 def latest_game(games: Iterable[StoredGame]) -> StoredGame | None:
@@ -243,9 +262,8 @@ def _old_choices(data_dir: DataDir) -> dict[bytes, bool | OperatorError]:
 
     The result may omit a group that has never hidden it.
     """
-    tables = {
-        path.name: _old_choice(TableDir(path)) for path in list_directory(data_dir.tables_root)
-    }
+    entries = filter(_may_have_internet, list_entries(data_dir.tables_root))
+    tables = {entry.name: _old_choice(TableDir(Path(entry))) for entry in entries}
     choices: dict[bytes, bool | OperatorError] = {}
     if any(tables.values()):  # Otherwise the results need not be loaded.
         games = list_games(data_dir, ResultStore(data_dir.results, b""))
@@ -257,6 +275,14 @@ def _old_choices(data_dir: DataDir) -> dict[bytes, bool | OperatorError]:
         if lobby and lobby.internet and (lobby.internet[0].relay_only or lobby.group in choices):
             choices[lobby.group] = bool(lobby.internet[0].relay_only)
     return choices
+
+
+def _may_have_internet(table: os.DirEntry[str]) -> bool:
+    try:
+        os.stat(f"{table.path}{os.sep}{_INTERNET_FILE}")  # noqa: PTH116  # A `Path` is five times as slow.
+    except OSError as error:
+        return not isinstance(error, FileNotFoundError)
+    return True
 
 
 def _old_choice(table_dir: TableDir) -> bool | OperatorError | None:
@@ -355,7 +381,12 @@ def delete_empty_games(data_dir: DataDir, results: ResultStore) -> None:
     labeled as empty before anything is deleted, so if this call is interrupted, the next call
     finishes the deletion. Raises `OperatorError`.
     """
-    stored = [table for table in list_games(data_dir, results) if table.has_files]
+    summaries = [held.summary for held in results.all()]
+    played = {(each.group, each.game) for each in summaries if any(p.net for p in each.players)}
+    own = (held.summary for held in results.all() if held.source == Source.OWN)
+    known = {each.chain_id for each in own if (each.group, each.game) in played}
+    candidates = list_games(data_dir, results, lambda chain_id: chain_id not in known)
+    stored = [table for table in candidates if table.has_files]
     for game in {table.game for table in stored if table.chain_id not in results.labels.empty}:
         tables = [table for table in stored if table.game == game]
         if _is_empty(data_dir, tables, results):

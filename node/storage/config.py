@@ -9,7 +9,8 @@ Users may edit `bitcraps.toml`. All other files in the directory are written onl
 import difflib
 import os
 import re
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
 from pathlib import Path
 
 import msgspec
@@ -22,7 +23,7 @@ from node.storage.files import (
     exists,
     is_present,
     is_taken,
-    list_directory,
+    list_entries,
     read_if_present,
     read_status_file,
     require_regular,
@@ -48,7 +49,7 @@ APP_FILES = ("bitcraps-app.bin", APP_LOG_FILE, "bitcraps-version.txt", "control.
 TABLE_FILES = (
     "table.bin", "peers.bin", "store.db", "store.db-wal", "store.db-shm", "store.db-journal",
     "store.lock", "steps.bin", "sign.mark", "statistics.json", "internet.bin", "superseded.txt",
-    "start.bin", "void.bin",
+    "start.bin", "void.bin", "result.mark",
 )  # fmt: skip
 """The files of a table directory, except those of the flight recorder."""
 CHAIN_ID_HEX = re.compile("[0-9a-f]{64}")
@@ -188,14 +189,7 @@ class DataDir(msgspec.Struct, frozen=True):
 
         Raises `OperatorError` after a disk error.
         """
-        return [
-            bytes.fromhex(path.name)
-            for path in list_directory(self.tables_root)
-            if CHAIN_ID_HEX.fullmatch(path.name)
-            and is_present(path)  # The next two checks would hide a disk error.
-            and path.is_dir()
-            and os.access(path, os.R_OK | os.X_OK)
-        ]
+        return [bytes.fromhex(entry.name) for entry in _table_entries(self)]
 
     def tables(self) -> list[TableDir]:
         """Return the directories that have a table file, in the order of their chain ids."""
@@ -241,6 +235,16 @@ class DataDir(msgspec.Struct, frozen=True):
     def make_current(self, chain_id: bytes) -> None:
         """Make a stored table the current one, atomically. Raises `OperatorError`."""
         write_file(self.current_marker, f"{chain_id.hex()}\n".encode(), replace=True)
+
+
+def _table_entries(data_dir: DataDir) -> Iterator[os.DirEntry[str]]:
+    for entry in list_entries(data_dir.tables_root):
+        if not CHAIN_ID_HEX.fullmatch(entry.name):
+            continue
+        if not os.access(entry.path, os.R_OK | os.X_OK):
+            is_present(Path(entry))  # It raises the disk error that `os.access` may have hidden.
+        elif entry.is_dir():
+            yield entry
 
 
 def find_table_dir(path: Path, chain_id: bytes | None = None) -> TableDir:
@@ -323,16 +327,31 @@ def require_no_links(data_dir: DataDir) -> None:
     for name in (*NODE_FILES, *APP_FILES):
         if data_dir.root / name not in exempt and not name.endswith(".sock"):
             require_regular(data_dir.root / name)
-    table_dirs = [data_dir.table_dir(chain_id) for chain_id in data_dir.table_ids()]
-    for directory in (data_dir.tables_root, *(table_dir.root for table_dir in table_dirs)):
+    tables = [*_table_entries(data_dir)]
+    directories: list[Path | os.DirEntry[str]] = [data_dir.tables_root, *tables]
+    for directory in directories:
         if system.is_link(directory):
-            raise OperatorError(f"{directory} is a link, but must be a directory")
-    for table_dir in table_dirs:
-        for name in set(TABLE_FILES) - {table_dir.table.name}:
-            require_regular(table_dir.root / name)
-    for path in (data_dir.results, *data_dir.results.rglob("*")):
-        if system.is_link(path) or not path.is_dir():
+            raise OperatorError(f"{os.fspath(directory)} is a link, but must be a directory")
+    written = set(TABLE_FILES) - {TableDir(data_dir.root).table.name}
+    for path in (path for table in tables for path in _irregular_entries(table)):
+        if path.name.casefold() in written:  # Some file systems ignore case.
             require_regular(path)
+    _require_regular_tree(data_dir.results)
+
+
+def _irregular_entries(directory: os.PathLike[str]) -> list[Path]:
+    """Return all that is no regular file in a directory, unless that is closed to this user."""
+    with suppress(PermissionError), os.scandir(directory) as entries:
+        return [Path(entry) for entry in entries if not entry.is_file(follow_symlinks=False)]
+    return []
+
+
+def _require_regular_tree(path: Path) -> None:
+    if system.is_link(path) or not path.is_dir():
+        require_regular(path)
+    else:
+        for child in _irregular_entries(path):
+            _require_regular_tree(child)
 
 
 def read_config(data_dir: DataDir) -> Config:

@@ -223,9 +223,16 @@ def list_directory(path: Path) -> list[Path]:
     System files are left out. Raises `OperatorError` after any other error. `Path.glob` would find
     nothing instead.
     """
+    return [path / entry.name for entry in list_entries(path)]
+
+
+def list_entries(path: Path) -> list[os.DirEntry[str]]:
+    """Like `list_directory`, but each entry knows its file type without a further system call."""
     with _reading(path), suppress(PermissionError, NotADirectoryError):
-        contents = path.iterdir() if exists(path) else ()
-        return sorted(each for each in contents if not is_system_file(each.name))
+        if exists(path):
+            with os.scandir(path) as entries:
+                contents = (each for each in entries if not is_system_file(each.name))
+                return sorted(contents, key=lambda each: each.name)
     return []
 
 

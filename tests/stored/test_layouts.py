@@ -42,7 +42,7 @@ OTHER_WRITERS = {
     "node.system", "node.storage.files",  # They write for the other modules.
     "node.app.demo_table", "node.recording.log_setup", "node.cli.log", "node.web.site.export",
     "node.cli.broken_pipe", "node.control.local_socket", "node.storage.store_copy",
-    "netsim.model.file_system", "netsim.tiers.node.server",
+    "node.storage.result_mark", "netsim.model.file_system", "netsim.tiers.node.server",
 }  # fmt: skip
 """The modules whose files no later release has to read, such as logs and reports."""
 STORED = {
