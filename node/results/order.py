@@ -9,7 +9,7 @@ it contradicts them, unless the signed blocks and their times support it.
 
 import enum
 import heapq
-from collections import Counter, defaultdict
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Sequence
 
 from node.results.standings import HeldResult, Source
@@ -79,7 +79,7 @@ class GameOrder:
 
     def _sort(self) -> list[bytes]:
         """Sort topologically (Kahn), taking the oldest of the least held back games."""
-        unmet = {game: Counter[_Strength]() for game in self._sources}
+        unmet = {game: defaultdict[_Strength, int](int) for game in self._sources}
         followers = defaultdict[bytes, list[tuple[bytes, _Strength]]](list)
         for game, earlier, strength in self._links():
             unmet[game][strength] += 1
@@ -90,7 +90,8 @@ class GameOrder:
         }
 
         def entry(game: bytes) -> tuple[_Strength, tuple[int, bytes], bytes]:
-            return max(+unmet[game], default=_Strength.NONE), times[game], game
+            strengths = (strength for strength, count in unmet[game].items() if count)
+            return max(strengths, default=_Strength.NONE), times[game], game
 
         queue = sorted(map(entry, unmet))
         ordered: dict[bytes, None] = {}
@@ -99,30 +100,33 @@ class GameOrder:
             ordered.setdefault(game)
             for follower, strength in followers.pop(game, ()):
                 unmet[follower][strength] -= 1
-                heapq.heappush(queue, entry(follower))
+                if not unmet[follower][strength]:  # Otherwise its entry is still right.
+                    heapq.heappush(queue, entry(follower))
         return list(ordered)
 
     def _links(self) -> Iterable[tuple[bytes, bytes, _Strength]]:
         """Yield each link to a game that counts, as the later game, the earlier and a strength."""
+        heights = {game: self._heights_of(game) for game in self._counted}
         for game, results in self._sources.items():
             for held in results:
-                if not held.summary.time_ms:  # A table that never starts must not replace stacks.
-                    continue
+                if not (time_ms := held.summary.time_ms):
+                    continue  # A table that never starts must not replace stacks.
                 trust = _Strength.WITNESSED if held.source == Source.OWN else _Strength.CLAIMED
                 for earlier, seen in held.result.follows:
-                    if earlier != game and earlier in self._counted:
-                        has_gone_on = seen < self._height_of(earlier, held)
+                    if earlier != game and earlier in heights:
+                        attended, highest, highest_ms = heights[earlier]
+                        has_gone_on = seen < (highest if highest_ms > time_ms else attended)
                         yield game, earlier, _Strength.OUTDATED if has_gone_on else trust
 
-    def _height_of(self, game: bytes, held: HeldResult) -> int:
-        """Return the height of `game` with which a link in `held` is compared.
+    def _heights_of(self, game: bytes) -> tuple[int, int, int]:
+        """Return a game's height without and with the blocks that this node missed, and its time.
 
-        Blocks that this node has missed at a game that it attended may be older than `held`. A peer
+        Blocks that this node has missed at a game that it attended may be older than a link. A peer
         could then reverse the order with one false link. They count only if their time is later.
         """
         counted = self._counted[game].summary
         _, height = max((each.source, each.summary.height) for each in self._sources[game])
-        return max(height, counted.height) if counted.time_ms > held.summary.time_ms else height
+        return height, max(height, counted.height), counted.time_ms
 
 
 def _by_time(held: HeldResult) -> tuple[int, bytes]:
