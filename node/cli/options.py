@@ -1,5 +1,7 @@
 """Options and input handling shared by the commands: data directory, invites, passphrase."""
 
+__lazy_modules__ = ["node.network.adapter", "node.network.mdns"]  # Few commands use the network.
+
 import os
 import sys
 from collections.abc import Callable, Iterator, Sequence

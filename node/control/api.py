@@ -9,14 +9,16 @@ socket only carry requests. `requests.py` has examples.
 import enum
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
-from typing import Any, Protocol
+from typing import TYPE_CHECKING, Any, Protocol
 
 import msgspec
 
 from node.clock import monotonic_ms
 from node.errors import ErrorCode, OperatorError
-from node.lifecycle.node import Node
 from transport.rate_limit import TokenBucket
+
+if TYPE_CHECKING:  # `simulate` parses commands, but runs no node.
+    from node.lifecycle.node import Node
 
 OPERATIONS_PER_SECOND = 2_000
 """Sustained rate limit per client: more than any player needs, less than a table can finalize."""

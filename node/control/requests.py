@@ -3,6 +3,11 @@
 The requests that serve the page are in `node.web.api.requests`.
 """
 
+__lazy_modules__ = [  # Only the handlers need these. `simulate` parses commands, but runs no node.
+    "node.group.next_table.commands", "node.group.roles.joiner", "node.group.roles.lobby_host",
+    "node.lifecycle.node", "node.results.report", "node.views.diagnosis",
+]  # fmt: skip
+
 import logging
 from typing import Annotated, Any, Literal
 

@@ -307,6 +307,15 @@ def test_help_imports_no_command_and_no_library_but_click() -> None:
     assert not imported & {"trio", "msgspec", "psutil", "consensus", "transport"}
 
 
+@pytest.mark.process
+@pytest.mark.skipif(sys.version_info < (3, 15), reason="imports can be lazy since Python 3.15")
+def test_simulate_imports_no_node_and_no_network() -> None:
+    report = run("simulate", "--strategy", "pass", "--hands", "1", PYTHONVERBOSE=1).stderr
+    imported = set(re.findall(r"^import '([\w.]+)'", report, re.MULTILINE))
+    assert "node.bots.simulation" in imported
+    assert not imported & {"node.lifecycle", "node.network.mdns"}
+
+
 def test_summary_in_the_list_of_commands_is_the_first_line_of_the_commands_help() -> None:
     from node.cli.main import commands
 
