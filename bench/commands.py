@@ -20,7 +20,7 @@ from functools import partial
 from pathlib import Path
 
 from bench import print_interpreter
-from bench.commands_cases import AT_THE_TABLE, CALL_GROWTH_MAX, CASES, LIBRARY_TASKS, Case, Size
+from bench.commands_cases import AT_THE_TABLE, CALL_GROWTH_MAX, CASES, LIBRARY_TASKS, Command, Size
 from bench.commands_inputs import Inputs
 from bench.commands_runs import Cost, RunFailedError, complete, start
 from bench.processes import ROOT
@@ -33,7 +33,7 @@ ROW = "{:<62} {:>19} {:>9} {:>9} {:>6} {:>5} {:>5} {:>7}"
 HEADER = "", "input", "usual ms", "large ms", "growth", "cores", "MB", "against"
 
 
-def measure_command(case: Case, inputs: Inputs, size: int) -> dict[str, Cost]:
+def measure_command(case: Command, inputs: Inputs, size: int) -> dict[str, Cost]:
     """Run one command on fresh copies of its inputs. Raises `RunFailedError`."""
     with ExitStack() as stack:
         scratch = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="bench-")))

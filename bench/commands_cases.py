@@ -25,7 +25,7 @@ class Size(Enum):
         return min(self.usual * factor, {"sessions": 1_000, "nodes": 16}.get(self.unit, 10**6))
 
 
-class Case(NamedTuple):
+class Command(NamedTuple):
     """A command line, in whose words `bench.commands` replaces the fields in braces.
 
     Attributes:
@@ -54,8 +54,8 @@ LOG_VERDICTS = 0, 1
 """A busy machine can stall a game, which is a problem that `log` then reports."""
 
 
-def _log(line: str, growth_max: float = math.inf, memory_mb_max: float = math.inf) -> Case:
-    return Case(
+def _log(line: str, growth_max: float = math.inf, memory_mb_max: float = math.inf) -> Command:
+    return Command(
         f"bitcraps log {line}", Size.ROLLS,
         exit_codes=LOG_VERDICTS, growth_max=growth_max, memory_mb_max=memory_mb_max,
     )  # fmt: skip
@@ -65,25 +65,25 @@ PROVE = "bitcraps prove --data {anna} --out proof"
 SIMULATE = "bitcraps simulate --game {game} --seed {seed} --hands {size} --strategy"
 RUN = "netsim run {scenario} --seed {seed}"
 CASES = (
-    Case("bitcraps init --data new --nickname Anna"),
-    Case("bitcraps site site"),
-    Case("bitcraps rules"),
-    Case("bitcraps odds --game {game}"),
-    Case("bitcraps doctor --data new --no-internet", exit_codes=(0, 1)),
-    Case(f"{SIMULATE} {{main_bet}}", Size.HANDS),
-    Case(f"{SIMULATE} {{strategy}}", Size.HANDS),
-    Case("bitcraps demo --game {game} --rolls {size}", Size.ROLLS),
-    Case("bitcraps run --data {anna}", Size.ROLLS, until=AT_THE_TABLE),
-    Case("bitcraps join --data {ben}", Size.ROLLS, until=AT_THE_TABLE),
-    Case("bitcraps play --data {anna} -c help", Size.ROLLS, beside="bitcraps run --data {anna}"),
-    Case("bitcraps status --data {anna}", Size.ROLLS),
-    Case("bitcraps fairness --data {anna}", Size.ROLLS, exit_codes=(0, 1)),
-    Case("bitcraps verify {anna}", Size.ROLLS),
-    Case(f"{PROVE} --roll 1", Size.ROLLS, growth_max=SMALL_QUESTION),
-    Case(f"{PROVE} --roll {{size}}", Size.ROLLS),
-    Case(f"{PROVE} --bet {{bet}}", Size.ROLLS, growth_max=SMALL_QUESTION),
-    Case("bitcraps prove --data {anna} --list", Size.ROLLS),
-    Case("bitcraps verify proof", Size.ROLLS, before=f"{PROVE} --roll {{size}}"),
+    Command("bitcraps init --data new --nickname Anna"),
+    Command("bitcraps site site"),
+    Command("bitcraps rules"),
+    Command("bitcraps odds --game {game}"),
+    Command("bitcraps doctor --data new --no-internet", exit_codes=(0, 1)),
+    Command(f"{SIMULATE} {{main_bet}}", Size.HANDS),
+    Command(f"{SIMULATE} {{strategy}}", Size.HANDS),
+    Command("bitcraps demo --game {game} --rolls {size}", Size.ROLLS),
+    Command("bitcraps run --data {anna}", Size.ROLLS, until=AT_THE_TABLE),
+    Command("bitcraps join --data {ben}", Size.ROLLS, until=AT_THE_TABLE),
+    Command("bitcraps play --data {anna} -c help", Size.ROLLS, beside="bitcraps run --data {anna}"),
+    Command("bitcraps status --data {anna}", Size.ROLLS),
+    Command("bitcraps fairness --data {anna}", Size.ROLLS, exit_codes=(0, 1)),
+    Command("bitcraps verify {anna}", Size.ROLLS),
+    Command(f"{PROVE} --roll 1", Size.ROLLS, growth_max=SMALL_QUESTION),
+    Command(f"{PROVE} --roll {{size}}", Size.ROLLS),
+    Command(f"{PROVE} --bet {{bet}}", Size.ROLLS, growth_max=SMALL_QUESTION),
+    Command("bitcraps prove --data {anna} --list", Size.ROLLS),
+    Command("bitcraps verify proof", Size.ROLLS, before=f"{PROVE} --roll {{size}}"),
     _log("summary {all}"),
     _log("summary {all} --since {last_rolls}", SMALL_QUESTION),
     _log("explain {bet} {all}", SMALL_QUESTION),
@@ -94,17 +94,17 @@ CASES = (
     _log("report {all}", memory_mb_max=200),
     _log("export {anna} --perfetto trace.json"),
     _log("bundle bundle.zip {anna}"),
-    Case("bitcraps app --data {games} --no-browser", Size.GAMES, until="http://"),
-    Case("bitcraps host --data {games} --seats 1", Size.GAMES, until=AT_THE_TABLE),
-    Case("bitcraps standings --data {games}", Size.GAMES),
-    Case("bitcraps tables --data {games}", Size.GAMES),
-    Case("netsim list"),
-    Case("netsim show party"),
-    Case(RUN, Size.SECONDS),
-    Case("netsim report {run}", Size.SECONDS, before=RUN),
-    Case("netsim replay {run}", Size.SECONDS, before=RUN),
-    Case("netsim shrink {run}", Size.SECONDS, f"{RUN} --plugin {{plugin}}", exit_codes=(1,)),
-    Case("netsim sweep swarm-short --seeds {seeds}", Size.SEEDS),
+    Command("bitcraps app --data {games} --no-browser", Size.GAMES, until="http://"),
+    Command("bitcraps host --data {games} --seats 1", Size.GAMES, until=AT_THE_TABLE),
+    Command("bitcraps standings --data {games}", Size.GAMES),
+    Command("bitcraps tables --data {games}", Size.GAMES),
+    Command("netsim list"),
+    Command("netsim show party"),
+    Command(RUN, Size.SECONDS),
+    Command("netsim report {run}", Size.SECONDS, before=RUN),
+    Command("netsim replay {run}", Size.SECONDS, before=RUN),
+    Command("netsim shrink {run}", Size.SECONDS, f"{RUN} --plugin {{plugin}}", exit_codes=(1,)),
+    Command("netsim sweep swarm-short --seeds {seeds}", Size.SEEDS),
 )
 
 LIBRARY_TASKS = {

@@ -34,7 +34,7 @@ class RunFailedError(Exception):
 
 
 @dataclass
-class Run:
+class Program:
     """A started program.
 
     Its workers may be children of a helper process, whose time the system then adds to nobody's.
@@ -84,7 +84,7 @@ class Run:
 
 
 @contextmanager
-def start(checkout: Path, words: Sequence[str], directory: Path) -> Iterator[Run]:
+def start(checkout: Path, words: Sequence[str], directory: Path) -> Iterator[Program]:
     """Start one of `PROGRAMS` in `directory`, with an empty cache, and stop it on exit."""
     program, *arguments = words
     with tempfile.TemporaryDirectory(prefix="bench-") as private:
@@ -99,7 +99,7 @@ def start(checkout: Path, words: Sequence[str], directory: Path) -> Iterator[Run
                 env=environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file,
             )  # fmt: skip
         try:
-            yield Run(process, output, time.perf_counter(), {})
+            yield Program(process, output, time.perf_counter(), {})
         finally:
             if process.poll() is None:
                 process.terminate()

@@ -8,7 +8,7 @@ import click
 import pytest
 
 from bench import commands, commands_runs
-from bench.commands_cases import CASES, Case, Size
+from bench.commands_cases import CASES, Command, Size
 from bench.commands_inputs import Inputs
 from bench.commands_runs import LIBRARY_SCRIPT, RunFailedError, complete
 from bench.processes import ROOT
@@ -75,7 +75,7 @@ def test_command_that_fails_has_no_time(tmp_path):
 @pytest.mark.slow
 def test_command_reads_a_generated_game(tmp_path):
     inputs = Inputs(ROOT, tmp_path, "sicbo", 1)
-    case = Case("bitcraps prove --data {anna} --out proof --roll {size}", Size.ROLLS)
+    case = Command("bitcraps prove --data {anna} --out proof --roll {size}", Size.ROLLS)
     assert commands.measure_command(case, inputs, 2)[case.line].memory_mb > 10
     with pytest.raises(RunFailedError, match="roll 3"):
         commands.measure_command(case._replace(line=case.line.replace("{size}", "3")), inputs, 2)
