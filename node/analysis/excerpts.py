@@ -46,7 +46,7 @@ class _OutlinedRun:
         # A run begins by executing the blocks since the last snapshot again.
         has_passed = self._previous is not None and self._previous.height > last + QUIET_BLOCKS
         length = 0 if has_passed else self._run.recorded.length_through(last + self._margin)
-        subjects = self._subjects(length)
+        subjects = self._subjects(min(length, self._run.recorded.length_through(last)))
         return self._extended(
             length,
             lambda each: (
@@ -77,9 +77,9 @@ class _OutlinedRun:
 
     def _extended(self, length: int, is_relevant: Callable[[Mentions], bool]) -> int:
         """Extend a length to cover the last relevant segment, and the node's reaction to it."""
-        later = reversed(range(length, len(self._outline)))
-        index = next((index for index in later if is_relevant(self._outline[index])), None)
-        return length if index is None else self._settled(index)
+        indexes = reversed(range(len(self._outline)))
+        index = next((index for index in indexes if is_relevant(self._outline[index])), None)
+        return length if index is None else max(length, self._settled(index))
 
     def _settled(self, index: int) -> int:
         """Return the length at which the node has finished reacting to the segment at `index`."""

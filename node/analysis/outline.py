@@ -184,6 +184,7 @@ def _block_topics(blocks: Sequence[tuple[bytes, bytes]]) -> _Topics:
     return _Topics(
         heights=tuple(header.height for header in headers),
         views=tuple(header.view for header in headers),
+        subjects=tuple((header.epoch, header.view) for header in headers),
         proposed=_signatures(action for body in bodies for action in body.actions),
     )
 

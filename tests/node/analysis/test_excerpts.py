@@ -3,6 +3,7 @@
 import shutil
 from collections import Counter
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from msgspec.msgpack import encode
@@ -30,9 +31,9 @@ pytestmark = [pytest.mark.slow, pytest.mark.simulation]
 def long_table(tmp_path_factory: pytest.TempPathFactory) -> Path:
     """Recordings of several runs each. One node is down for a while, and then catches up."""
     crash = 'kind = "crash"\nat = "6s"\nfor = "3s"\nnodes = [3]'
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setattr(ring_buffer, "RUN_BYTES_MAX", 120_000)
-        patch.setattr(replica, "SNAPSHOT_BLOCKS", 30)
+    with pytest.MonkeyPatch.context() as patched:
+        patched.setattr(ring_buffer, "RUN_BYTES_MAX", 120_000)
+        patched.setattr(replica, "SNAPSHOT_BLOCKS", 30)
         return record_full_nodes(tmp_path_factory.mktemp("long"), crash, seconds=18, think="300ms")
 
 
@@ -172,3 +173,14 @@ def test_summary_of_the_last_seconds_replays_nothing(
     assert not replayed
     assert summary == log("--replay", healthy_table, *period)
     assert summary[0] == 0
+
+
+def test_diff_replays_each_input_once_and_describes_none(
+    healthy_table: Path, log: LogCommand, replayed: list[Input]
+) -> None:
+    with patch.object(TimelineBuilder, "events", side_effect=AssertionError):
+        agreement = log("diff", healthy_table)
+        assert log("diff", healthy_table) == agreement
+    assert agreement[0] == 0
+    sources = find_sources([healthy_table])
+    assert len(replayed) == count_inputs(sources) - len(sources)  # Each run has a start.
