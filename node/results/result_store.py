@@ -462,10 +462,13 @@ class ResultStore:
     def _set_labels(self, **changes: object) -> None:
         labels = replace(self.labels, **changes)
         write_atomic(self._directory / LABELS_FILE, _LABELS_TAG, encode(labels), replace=True)
-        tallies = dict(self._tallies) if labels.choices == self.labels.choices else {}
+        # A tally depends on no other labels than the choices among stored results.
+        stored = {*self._tables, *(held.id for held in self.all())}
+        old, new = ([c for c in each.choices if c in stored] for each in (self.labels, labels))
+        tallies = dict(self._tallies) if old == new else {}
         self.labels = labels
         self._clear_caches()
-        self._tallies.update(tallies)  # No other label affects them.
+        self._tallies.update(tallies)
 
     def _clear_caches(self) -> None:
         for cache in (self._groups, self._opened, self._tallies, self._people, self._stacks):
