@@ -62,3 +62,13 @@ def test_long_outage_of_an_idle_node_in_the_core_tier_is_not_blamed_on_a_byzanti
     record_scenario(HEALTHY_SCENARIO.replace("9s", "20s").replace("300ms", "2s") + fault, tmp_path)
     incidents = json.loads(log("--json", tmp_path)[1])["incidents"]
     assert [(incident["kind"], incident["slots"]) for incident in incidents] == [(kind, [1])]
+
+
+@pytest.mark.simulation
+def test_node_that_restarts_before_its_first_file_exists_is_recorded(
+    tmp_path: Path, log: LogCommand
+) -> None:
+    crash = '[[fault]]\nkind = "crash"\nat = "50ms"\nfor = "50ms"\nnodes = [3]\neffects = 0\n'
+    record_scenario(HEALTHY_SCENARIO.replace("9s", "1s") + crash, tmp_path)
+    assert log("show", "--kind", "start", tmp_path / "node-3")[1].count(" start ") == 2
+    assert log(tmp_path) == log("--replay", tmp_path)
