@@ -22,7 +22,7 @@ from node.game.options import (
     rule_help,
 )
 from node.game.params import GameParams
-from node.game.parsing import parse_amount
+from node.game.parsing import AMOUNT_DIGITS_MAX, parse_amount
 from node.game.registry import (
     BUILT_IN,
     choice_for,
@@ -225,7 +225,10 @@ def _parse_rule(
 def _parse_number(name: str, text: str) -> int:
     if (number := parse_amount(text)) is None:
         shown = " ".join(text.split())
-        raise OperatorError(f"rule {name}: {shown!r} is not a whole number of at least 0")
+        problem = f"rule {name}: {shown[:80]!r} is not a whole number of at least 0"
+        if sum(map(str.isdecimal, text)) > AMOUNT_DIGITS_MAX:
+            problem += f" with at most {AMOUNT_DIGITS_MAX} digits"
+        raise OperatorError(problem)
     return number
 
 

@@ -19,7 +19,7 @@ OVERSIZED = {
     "duration": (f'duration = "{HUGE}h"', "400 days"),
     "distribution": (f'[link]\nlatency = "exp({HUGE}s)"', "400 days"),
     "text": (f'description = "{"a b " * 5_000}"', "<= 300"),
-    "rule": (f'[table]\nrules = ["buy_in={HUGE}"]', "buy_in"),
+    "rule": (f'[table]\nrules = ["buy_in={HUGE}"]', "at most 16 digits"),
     "deep": ("a = " + "[" * 65 + "]" * 65, "limit is 64 levels"),
     "deeper": ("a = " + "[{b=" * 50_000, "limit is 64 levels"),
     "faults": ('duration = "1h"\n[[fault]]\nkind="pause"\nat="0s"\nevery="1ms"', "limit of 20,000"),
