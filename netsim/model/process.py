@@ -10,11 +10,12 @@ Trio's clock shows each process its own time, which leaves out long suspensions 
 
 import heapq
 import itertools
+import logging
 import math
 from collections import deque
 from collections.abc import Callable
 from contextvars import ContextVar
-from typing import cast, override
+from typing import Any, cast, override
 
 import trio
 from trio._core._instrumentation import Instruments
@@ -24,6 +25,8 @@ from trio.testing import MockClock
 from netsim.model.distributions import US_PER_S
 from netsim.model.host import HostClock
 from node.clock import STEP_SECONDS_MAX
+
+log = logging.getLogger(__name__)
 
 _ROUNDING_SECONDS = 1e-9
 """Delays a shifted timer, so that rounding never wakes a task before its own clock says so."""
@@ -111,7 +114,7 @@ def process_time() -> float:
 
 def uncounted_seconds() -> float:
     """Return how far trio's clock is behind the true time for the current task."""
-    task = getattr(GLOBAL_RUN_CONTEXT, "task", None)  # Instruments run outside its context.
+    task = GLOBAL_RUN_CONTEXT.__dict__.get("task")  # Instruments run outside its context.
     process = None if task is None else task.context.get(PROCESS)
     return 0 if process is None else process.uncounted_ms / 1_000
 
@@ -199,20 +202,32 @@ class _Instruments(set[str]):
     """
 
     def __init__(self, of_simulator: Instruments) -> None:
-        super().__init__(of_simulator)
+        super().__init__()
         self._by_process: dict[Process | None, Instruments] = {None: of_simulator}
+        self._hooks: dict[tuple[Process | None, str], list[Callable[..., None]]] = {}
+        self._bind_hooks()
 
     def add_instrument(self, instrument: trio.abc.Instrument) -> None:
-        own = self._by_process.setdefault(PROCESS.get(), Instruments(()))
-        own.add_instrument(instrument)
-        self.update(own)
+        self._by_process.setdefault(PROCESS.get(), Instruments(())).add_instrument(instrument)
+        self._bind_hooks()
 
     def remove_instrument(self, instrument: trio.abc.Instrument) -> None:
         self._by_process[PROCESS.get()].remove_instrument(instrument)
+        self._bind_hooks()
 
-    def call(self, hook: str, *args: object) -> None:
-        task = args[0] if args else None
-        process = task.context.get(PROCESS) if type(task) is trio.lowlevel.Task else None
-        own = self._by_process.get(process)
-        if own is not None and hook in own.data:
-            own.call(hook, *args)
+    def _bind_hooks(self) -> None:
+        self._hooks = {
+            (process, name): [getattr(each, name) for each in instruments]
+            for process, own in self._by_process.items()
+            for name, instruments in own.items()
+            if hasattr(trio.abc.Instrument, name)
+        }
+        self.update(name for _, name in self._hooks)
+
+    def call(self, name: str, *args: Any) -> None:  # noqa: ANN401  (each hook has its own)
+        process = args[0].context.get(PROCESS) if "task" in name else None
+        for hook in self._hooks.get((process, name), ()):
+            try:
+                hook(*args)
+            except Exception:  # A run fails on a logged exception, and names it.
+                log.exception("the hook %s has failed", name)

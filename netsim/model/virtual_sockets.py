@@ -141,7 +141,8 @@ class VirtualNetwork(trio.abc.SocketFactory):
     async def run(self) -> None:
         """Run the scheduled deliveries until cancelled."""
         while True:
-            while self._heap and self._heap[0][0] <= self.now_us:
+            now_us = self.now_us
+            while self._heap and self._heap[0][0] <= now_us:
                 heapq.heappop(self._heap)[2]()
             self._alarm = Alarm()
             await self._alarm.wait(self._heap[0][0] / US_PER_S if self._heap else math.inf)
@@ -153,7 +154,8 @@ class VirtualNetwork(trio.abc.SocketFactory):
         if a in self.unplugged or b in self.unplugged or stream._has_lost_address:
             return
         self.segments += 1
-        self.digest.update(f"{self.now_us} {a} {b} {len(data)} ".encode() + data)
+        now_us = self.now_us
+        self.digest.update(f"{now_us} {a} {b} {len(data)} ".encode() + data)
 
         resend = partial(self.send_segment, a, b, stream, data, arrive)
 
@@ -164,10 +166,10 @@ class VirtualNetwork(trio.abc.SocketFactory):
         if (a, b) in self.model.blocked or flow in self._waiting_segments:
             self._waiting_segments.setdefault(flow, []).append(resend)
             return
-        deliveries = self.model.submit(self.now_us, a, b, len(data), is_stream=True)
+        deliveries = self.model.submit(now_us, a, b, len(data), is_stream=True)
         if deliveries is None:  # TCP retransmits it, and later segments wait behind it
             self._waiting_segments[flow] = [resend]
-            self.at(self.now_us + self.model.retry_us(), lambda: self._release(flow))
+            self.at(now_us + self.model.retry_us(), lambda: self._release(flow))
             return
         for at_us, integrity in deliveries:
             self.at(at_us, partial(arrive, data if is_checked else integrity.apply_to(data)))
@@ -183,7 +185,8 @@ class VirtualNetwork(trio.abc.SocketFactory):
             return
         if is_loopback or b in self.moved:  # A socket stays bound under its host's first address.
             to = address_of(b), to[1]
-        self.digest.update(f"{self.now_us} {a} {b} {len(datagram)} ".encode() + datagram)
+        now_us = self.now_us
+        self.digest.update(f"{now_us} {a} {b} {len(datagram)} ".encode() + datagram)
         observed = self.routers.translate_outbound(a, source, to)
 
         def arrive() -> None:
@@ -194,7 +197,7 @@ class VirtualNetwork(trio.abc.SocketFactory):
                     endpoint.deliver(datagram, observed)
                     return
 
-        for at_us, integrity in self.model.submit(self.now_us, a, b, len(datagram)) or ():
+        for at_us, integrity in self.model.submit(now_us, a, b, len(datagram)) or ():
             if integrity is Integrity.INTACT:
                 self.at(at_us, arrive)
 
