@@ -1,7 +1,7 @@
 """Measure the CPU time of simulated seeds, optionally against another commit.
 
 Each commit runs its own built-in scenarios, in one process per workload, like a worker of a sweep.
-The two processes take turns seed by seed, so other load on the machine affects both alike. The
+The two processes start each seed together, so other load on the machine affects both alike. The
 imports are not counted. If two commits give a seed the same digest, they have done the same run.
 """
 
@@ -12,6 +12,7 @@ import subprocess
 import sys
 import tempfile
 from collections.abc import Callable, Iterator, Mapping
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import NamedTuple
@@ -21,7 +22,15 @@ from bench.commit import check_out
 from bench.processes import ROOT
 from netsim.runner.sweep import parse_seeds
 
-SIXTEEN_NODES = 'name = "sixteen"\ntier = "node"\nduration = "2s"\n[nodes]\ncount = 16\n'
+SIXTEEN_NODES = """
+name = "sixteen"
+tier = "node"
+duration = "1500ms"
+nodes.count = 16
+liveness.rolls = 0
+expect = {bets = 0, rolls = 0}
+"""
+"""Sixteen whole nodes start, bet and come to rest. A roll would take several times as long."""
 WORKLOADS = {"party-swarm": "party-swarm", "swarm": "swarm", "sixteen": SIXTEEN_NODES}
 """The name of a built-in scenario, or the text of another, by the workload's name."""
 _WORKER = """
@@ -68,11 +77,12 @@ def _worker(checkout: Path, source: str) -> Iterator[Callable[[int], Seed]]:
 def measure(source: str, seeds: range, checkouts: Mapping[str, Path]) -> dict[str, list[Seed]]:
     """Run the seeds of a scenario in each checkout, and return the runs by the checkout's name."""
     runs: dict[str, list[Seed]] = {name: [] for name in checkouts}
-    with ExitStack() as stack:
+    with ThreadPoolExecutor() as threads, ExitStack() as stack:
         workers = [stack.enter_context(_worker(path, source)) for path in checkouts.values()]
         for seed in seeds:
-            for results, run in zip(runs.values(), workers, strict=True):
-                results.append(run(seed))
+            futures = [threads.submit(run, seed) for run in workers]
+            for results, future in zip(runs.values(), futures, strict=True):
+                results.append(future.result())
     return runs
 
 
@@ -97,7 +107,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=[*WORKLOADS])
     parser.add_argument("--seeds", type=parse_seeds, default="0..9", help="a range like 0..9")
-    parser.add_argument("--against", metavar="COMMIT", help="alternate with runs of this commit")
+    parser.add_argument("--against", metavar="COMMIT", help="also run this commit")
     arguments = parser.parse_args()
     print_interpreter()
     with tempfile.TemporaryDirectory() as directory:
