@@ -34,6 +34,12 @@ _NO_HEADERS = b"\xa0"  # an empty map of unprotected headers
 _SIGNATURE_PREFIX = bytes((0x58, SIGNATURE_BYTES))
 _INVALID_ENVELOPE = "not a COSE_Sign1 envelope in the BitCraps profile"
 
+# The pure functions of libsodium. The nodes of a simulation share their results.
+_derive_keys = nacl.bindings.crypto_sign_seed_keypair
+_sign = nacl.bindings.crypto_sign
+_open_signed = nacl.bindings.crypto_sign_open
+_is_valid_point = nacl.bindings.crypto_core_ed25519_is_valid_point
+
 
 class Domain(enum.IntEnum):
     """The purpose of a signature. It is signed too, so a signature is valid for no other purpose.
@@ -82,12 +88,12 @@ class SigningKey:
 
     def __init__(self, seed: bytes) -> None:
         """Derive the key pair from `seed`, which must be exactly 32 bytes."""
-        public, self._secret = nacl.bindings.crypto_sign_seed_keypair(seed)
+        public, self._secret = _derive_keys(seed)
         self.public_key = PublicKey(public)
 
     def sign(self, message: bytes) -> bytes:
         """Return the 64-byte signature of `message`."""
-        return nacl.bindings.crypto_sign(message, self._secret)[:SIGNATURE_BYTES]
+        return _sign(message, self._secret)[:SIGNATURE_BYTES]
 
 
 def verify(key: PublicKey, message: bytes, signature: bytes) -> bool:
@@ -100,7 +106,7 @@ def verify(key: PublicKey, message: bytes, signature: bytes) -> bool:
     if len(signature) != SIGNATURE_BYTES or len(key) != 32:
         return False
     try:
-        nacl.bindings.crypto_sign_open(signature + message, key)
+        _open_signed(signature + message, key)
     except nacl.exceptions.BadSignatureError:
         return False
     return True
@@ -108,7 +114,7 @@ def verify(key: PublicKey, message: bytes, signature: bytes) -> bool:
 
 def is_acceptable_key(key: bytes) -> bool:
     """Return True if a public key is canonical and in the prime-order subgroup."""
-    return len(key) == 32 and bool(nacl.bindings.crypto_core_ed25519_is_valid_point(key))
+    return len(key) == 32 and bool(_is_valid_point(key))
 
 
 @functools.lru_cache(KEY_CACHE_SIZE)

@@ -1,8 +1,8 @@
 """Simulated computers share signature checks, and every answer is still libsodium's."""
 
 import pytest
-from nacl import bindings
 
+from consensus.crypto import signing
 from consensus.crypto.signing import SigningKey, is_acceptable_key, verify
 from netsim.model.signature_memo import shared_signature_checks
 
@@ -29,14 +29,14 @@ def test_forgeries_fail_although_the_true_signature_is_known():
 
 def test_secret_key_with_another_public_key_signs_for_neither():
     with shared_signature_checks():
-        signature = bindings.crypto_sign(b"vote", bytes(32) + OTHER.public_key)[:64]
+        signature = signing._sign(b"vote", bytes(32) + OTHER.public_key)[:64]
         assert not verify(OTHER.public_key, b"vote", signature)
         assert not verify(KEY.public_key, b"vote", signature)
 
 
 def test_libsodium_checks_a_valid_signature_at_most_once(monkeypatch: pytest.MonkeyPatch):
-    real, calls = bindings.crypto_sign_open, []
-    monkeypatch.setattr(bindings, "crypto_sign_open", lambda *args: calls.append(real(*args)))
+    real, calls = signing._open_signed, []
+    monkeypatch.setattr(signing, "_open_signed", lambda *args: calls.append(real(*args)))
     earlier = KEY.sign(b"earlier")
     with shared_signature_checks():
         for message, signature in [(b"earlier", earlier), (b"new", KEY.sign(b"new"))] * 16:
