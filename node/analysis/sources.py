@@ -37,7 +37,7 @@ from node.recording.run_summary import (
 )
 from node.replica.effects import ReplicaEffect
 from node.storage.config import DataDir
-from node.storage.files import exists, is_locked, is_present, list_directory
+from node.storage.files import exists, is_locked, list_directory
 from node.texts import as_clause
 
 FOLDER_DEPTH_MAX = 2
@@ -294,7 +294,9 @@ def _sources_at(path: Path) -> list[Recording]:
         if sources := [*chain.from_iterable(map(recordings_of_node, directories))]:
             return sources
         contents = chain.from_iterable(map(list_directory, directories))
-        directories = [each for each in contents if is_present(each) and each.is_dir()]
+        directories = [
+            each for each in contents if exists(each, skips_closed=True) and each.is_dir()
+        ]
     return []
 
 

@@ -14,7 +14,7 @@ from node.errors import DiskError, OperatorError, trying_to
 from node.group.next_table.signatures import Signatures, VoidSignature
 from node.group.stored_tables import may_have_run
 from node.storage.config import CHAIN_ID_HEX, DataDir
-from node.storage.files import is_present, read_if_present, read_record, write_atomic, write_file
+from node.storage.files import exists, read_if_present, read_record, write_atomic, write_file
 from node.storage.table_file import Table
 from node.storage.watermark import SigningWatermark
 
@@ -84,7 +84,7 @@ def load_void_signatures(data_dir: DataDir, game: bytes) -> tuple[VoidSignature,
     """
     path = data_dir.table_dir(game).void_signatures
     try:
-        if is_present(path):
+        if exists(path, skips_closed=True):
             return read_record(path, _TAG, FILE_BYTES_MAX, tuple[VoidSignature, ...])
     except DiskError:
         raise
@@ -101,7 +101,7 @@ def _mark_text(signatures: Signatures) -> str:
 def _undo_interrupted_store(data_dir: DataDir, chain_id: bytes) -> None:
     """Delete the file of a table that a crash has kept from becoming the current one."""
     table_dir = data_dir.table_dir(chain_id)
-    if is_present(table_dir.table):
+    if exists(table_dir.table, skips_closed=True):
         with trying_to(f"delete {table_dir.table}"):
             system.remove(table_dir.table)
             system.sync_directory(table_dir.root)

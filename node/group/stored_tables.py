@@ -25,7 +25,7 @@ from node.results.summary import Status
 from node.runtime.runtime import replica_setup
 from node.storage.config import DataDir
 from node.storage.encryption import read_own_shares, without_secrets
-from node.storage.files import exists, is_present, lock_data_dir, make_directory
+from node.storage.files import exists, lock_data_dir, make_directory
 from node.storage.internet import (
     InternetSettings,
     write_internet,
@@ -258,6 +258,6 @@ def _is_original(data_dir: DataDir) -> bool:
     number, which copying changes.
     """
     current = data_dir.last_used()
-    if current is None or not is_present(current.root / WATERMARK_FILE):
+    if current is None or not exists(current.root / WATERMARK_FILE, skips_closed=True):
         return False
     return SigningWatermark(current.root, bytes.fromhex(current.root.name)).is_original

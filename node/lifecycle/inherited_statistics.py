@@ -28,7 +28,7 @@ from node.runtime.saved_statistics import load_statistics, read_history, write_s
 from node.runtime.statistics import RuntimeCounters
 from node.storage.config import DataDir
 from node.storage.encryption import without_secrets
-from node.storage.files import is_present
+from node.storage.files import exists
 from node.storage.journal import open_for_reading
 from node.storage.keystore import Keys
 from node.storage.store import STORE_FILE
@@ -75,7 +75,7 @@ def _statistics_at(
     Returns None if it was not at that table, or has played on there: that is another branch.
     """
     table_dir = data_dir.table_dir(origin.chain_id)
-    if not is_present(table_dir.root / STORE_FILE):
+    if not exists(table_dir.root / STORE_FILE, skips_closed=True):
         return None
     table = load_table(table_dir.table)
     with closing(open_for_reading(table_dir.root)) as store:

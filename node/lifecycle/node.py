@@ -67,7 +67,7 @@ from node.results.stored_reports import StoredReports
 from node.runtime.events import EventDispatcher, StageChanged
 from node.runtime.runtime import ProtocolRuntime
 from node.storage.config import Config, DataDir, require_no_links, require_not_exported
-from node.storage.files import LOCK_FILE, exists, is_present, lock_data_dir
+from node.storage.files import LOCK_FILE, exists, lock_data_dir
 from node.storage.internet import NO_OPTIONS, InternetOptions
 from node.storage.keystore import Keys
 from node.storage.player import (
@@ -331,7 +331,8 @@ class Node:
         self._begin(config, group_id, internet, find_table, Starting())
 
     def _has_relays(self, chain_id: bytes) -> bool:
-        return bool(chain_id) and is_present(self.data_dir.table_dir(chain_id).internet)
+        settings = self.data_dir.table_dir(chain_id).internet
+        return bool(chain_id) and exists(settings, skips_closed=True)
 
     def _internet_for(
         self,

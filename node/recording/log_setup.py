@@ -28,7 +28,7 @@ from typing import override
 from node.errors import OperatorError, trying_to, unwrap_operator_error
 from node.recording.log_routing import routing_to
 from node.storage.config import APP_LOG_FILE, DataDir
-from node.storage.files import is_present, make_directory, require_regular, write_file
+from node.storage.files import exists, make_directory, require_regular, write_file
 from node.system import create_private, is_link, is_stderr_a_log, make_private
 
 log = logging.getLogger(__name__)
@@ -350,7 +350,7 @@ def app_log(data_dir: Path) -> Iterator[None]:
     """
     make_directory(data_dir)
     require_regular(path := data_dir.absolute() / APP_LOG_FILE)
-    if is_present(DataDir(data_dir).identity):  # Otherwise, a file of that name is not a node's.
+    if exists(DataDir(data_dir).identity):  # Otherwise, a file of that name is not a node's.
         _make_log_private(data_dir / LOG_FILE)
     with logging_to(data_dir, logging.WARNING, name=APP_LOG_FILE):
         try:

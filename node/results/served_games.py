@@ -20,7 +20,7 @@ from node.results.result_store import ResultStore
 from node.results.stored_games import current_game
 from node.runtime.saved_statistics import STATISTICS_FILE
 from node.storage.config import DataDir
-from node.storage.files import is_present, lock_data_dir, remove_unfinished_files
+from node.storage.files import exists, lock_data_dir, remove_unfinished_files
 from node.storage.store import STORE_FILE
 from node.storage.table_file import Table
 from node.storage.wal import WAL_FILE
@@ -48,7 +48,7 @@ def enter_game(data_dir: DataDir, results: ResultStore, table: Table, *, kept: i
     results.limit_to(group, game)
     entry = results.labels.served_game(group, game)
     has_database = any(
-        is_present(data_dir.table_dir(chain_id).root / STORE_FILE)
+        exists(data_dir.table_dir(chain_id).root / STORE_FILE, skips_closed=True)
         for chain_id in (game, table.chain_id)
     )
     if entry is None and not (has_database or results.all()):
@@ -70,7 +70,7 @@ def make_room(data_dir: DataDir) -> None:
     Raises:
         OperatorError: A node is running in the directory, or a file cannot be deleted.
     """
-    if not (is_present(data_dir.results) and _lacks_room(data_dir)):
+    if not (exists(data_dir.results) and _lacks_room(data_dir)):
         return
     with lock_data_dir(data_dir.root, writes_pid=False):
         results = ResultStore(data_dir.results, b"", is_limited=True)

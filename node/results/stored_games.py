@@ -31,7 +31,7 @@ from node.storage.config import (
     require_no_links,
     require_not_exported,
 )
-from node.storage.files import LOCK_FILE, exists, is_present, list_entries, lock_data_dir
+from node.storage.files import LOCK_FILE, exists, list_entries, lock_data_dir
 from node.storage.internet import InternetOptions
 from node.storage.journal import open_for_reading
 from node.storage.relay_only import load_relay_only, save_relay_only
@@ -140,7 +140,7 @@ def list_games(
             (summary.group, summary.name, summary.time_ms) if summary else (b"", "", 0)
         )
         table, error = None, None
-        if has_files := is_present(table_dir.table):
+        if has_files := exists(table_dir.table, skips_closed=True):
             time_ms = time_ms or table_dir.table.stat().st_mtime_ns // 1_000_000
             try:
                 table = load_table(table_dir.table)
@@ -159,7 +159,7 @@ def list_games(
     games = _in_order(games, results)
 
     def precedence(game: StoredGame) -> tuple[bool, ...]:
-        has_signed_move = is_present(data_dir.table_dir(game.chain_id).superseded)
+        has_signed_move = exists(data_dir.table_dir(game.chain_id).superseded, skips_closed=True)
         is_closed = game.is_left and has_signed_move
         return game.is_current and not is_closed, not game.is_left, not has_signed_move
 
@@ -193,7 +193,8 @@ def current_game(data_dir: DataDir, results: ResultStore | None = None) -> Store
     """
     if (table_dir := data_dir.current()) is None:
         return None
-    has_rivals = is_present(table_dir.superseded)  # Otherwise no other table takes precedence.
+    # Another table can take precedence only over one that is marked so.
+    has_rivals = exists(table_dir.superseded, skips_closed=True)
 
     def find(results: ResultStore) -> StoredGame | None:
         games = list_games(
@@ -291,7 +292,7 @@ def _old_choice(table_dir: TableDir) -> bool | OperatorError | None:
         settings = load_internet(table_dir)
     except OperatorError as error:
         with suppress(OperatorError):
-            return is_present(table_dir.internet) or error
+            return exists(table_dir.internet, skips_closed=True) or error
         return error
     return None if settings is None else bool(settings.relay_only)
 
@@ -356,7 +357,7 @@ def delete_files(data_dir: DataDir, chain_id: bytes) -> None:
     It does not check that the result is stored or the last roll settled. Raises `OperatorError`.
     """
     table_dir = data_dir.table_dir(chain_id)
-    if not is_present(table_dir.table):
+    if not exists(table_dir.table, skips_closed=True):
         return
     require_no_links(data_dir)
     require_not_exported(data_dir)

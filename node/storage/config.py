@@ -21,8 +21,6 @@ from node.replica.genesis import ADDRESSES_MAX
 from node.replica.names import normalize_name, validate_person_name
 from node.storage.files import (
     exists,
-    is_present,
-    is_taken,
     list_entries,
     read_if_present,
     read_status_file,
@@ -201,7 +199,7 @@ class DataDir(msgspec.Struct, frozen=True):
         Raises `OperatorError` if the file that names the current table is unreadable or damaged.
         """
         table_dir = self.last_used()
-        return table_dir if table_dir is not None and is_present(table_dir.table) else None
+        return table_dir if table_dir and exists(table_dir.table, skips_closed=True) else None
 
     def last_used(self) -> TableDir | None:
         """Return the directory of the table that was last made current, or None.
@@ -242,7 +240,7 @@ def _table_entries(data_dir: DataDir) -> Iterator[os.DirEntry[str]]:
         if not CHAIN_ID_HEX.fullmatch(entry.name):
             continue
         if not os.access(entry.path, os.R_OK | os.X_OK):
-            is_present(Path(entry))  # It raises the disk error that `os.access` may have hidden.
+            exists(Path(entry), skips_closed=True)  # Raises the disk error, if there is one.
         elif entry.is_dir():
             yield entry
 
@@ -295,7 +293,7 @@ def require_unused(data_dir: DataDir, *, ignore: Path) -> None:
     own there with a name that the node uses, such as `lobby.txt`. The path `ignore` is not checked.
     """
     for path in (data_dir.root / name for name in (*NODE_FILES, *NODE_DIRS)):
-        if path != ignore and is_taken(path):
+        if path != ignore and exists(path, follow_symlinks=False, skips_closed=True):
             raise OperatorError(
                 f"{path} already exists and will not be overwritten: choose another data directory"
             )

@@ -59,7 +59,7 @@ reading that byte, so the content starts after it.
 
 def require_absent(path: Path) -> None:
     """Raise `OperatorError` if `path` exists, even as a dangling symbolic link."""
-    if is_taken(path):
+    if exists(path, follow_symlinks=False, skips_closed=True):
         raise OperatorError(f"{path} already exists and will not be overwritten")
 
 
@@ -167,20 +167,28 @@ def require_usable_disk(directory: Path) -> None:
             probe.write(bytes(PROBE_BYTES))
 
 
-def exists(path: Path, *, follow_symlinks: bool = True) -> bool:
-    """Return True if there is a file or directory at `path`, or raise `OSError` if that is unknown.
+def exists(path: Path, *, follow_symlinks: bool = True, skips_closed: bool = False) -> bool:
+    """Return True if there is a file or directory at `path`, or raise `OperatorError` if unknown.
 
     `Path.exists` returns False after any error. A caller would then replace a file that it merely
     could not reach, or ignore a restriction that the file records.
+
+    Args:
+        path: The path to look at.
+        follow_symlinks: Otherwise a dangling symbolic link exists too.
+        skips_closed: Take a directory that is closed to this user for an empty one.
     """
-    try:
-        path.stat(follow_symlinks=follow_symlinks)
-    except OSError as error:
-        if error.errno not in _NO_SUCH_PATH:
+    with _reading(path):
+        try:
+            path.stat(follow_symlinks=follow_symlinks)
+        except OSError as error:
+            if error.errno in _NO_SUCH_PATH or (
+                skips_closed and isinstance(error, PermissionError)
+            ):
+                return False
             raise
-        return False
-    except ValueError:  # The name has a character that no file name can have.
-        return False
+        except ValueError:  # The name has a character that no file name can have.
+            return False
     return True
 
 
@@ -193,23 +201,6 @@ def _reading(path: Path) -> Iterator[None]:
         is_out_of_reach = error.errno in _NO_SUCH_PATH or isinstance(error, PermissionError)
         kind = OperatorError if is_out_of_reach else DiskError
         raise kind(f"cannot read {path}: {error.strerror}") from None
-
-
-def is_present(path: Path) -> bool:
-    """Like `exists`, but return False if this user may not look there.
-
-    Raises `OperatorError` after any other error.
-    """
-    with _reading(path), suppress(PermissionError):
-        return exists(path)
-    return False
-
-
-def is_taken(path: Path) -> bool:
-    """Like `is_present`, but also return True for a dangling symbolic link."""
-    with _reading(path), suppress(PermissionError):
-        return exists(path, follow_symlinks=False)
-    return False
 
 
 def is_system_file(name: str) -> bool:
@@ -229,7 +220,7 @@ def list_directory(path: Path) -> list[Path]:
 def list_entries(path: Path) -> list[os.DirEntry[str]]:
     """Like `list_directory`, but each entry knows its file type without a further system call."""
     with _reading(path), suppress(PermissionError, NotADirectoryError):
-        if exists(path):
+        if exists(path, skips_closed=True):
             with os.scandir(path) as entries:
                 contents = (each for each in entries if not is_system_file(each.name))
                 return sorted(contents, key=lambda each: each.name)

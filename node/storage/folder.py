@@ -54,7 +54,7 @@ def find_folder(path: Path) -> Path:
             path = Path(text.strip('"')).expanduser()  # Windows copies a path with quotes.
             if not (path.is_absolute() and str(path).isprintable()):
                 raise OperatorError(f"{file} must hold the full path of a folder, as plain text")
-        elif files.is_present(path) and not path.is_dir():
+        elif files.exists(path, skips_closed=True) and not path.is_dir():
             raise FolderError(path, f"{path} is not a directory")
         else:
             return path
@@ -63,7 +63,7 @@ def find_folder(path: Path) -> Path:
 
 def _has_redirect(folder: Path) -> bool:
     try:
-        return files.is_present(folder / REDIRECT_FILE)
+        return files.exists(folder / REDIRECT_FILE, skips_closed=True)
     except OperatorError as error:
         raise FolderError(folder, str(error)) from None
 
@@ -150,6 +150,6 @@ def _prepare(spare: Path) -> None:
 def _is_chosen(spare: Path) -> bool:
     try:
         # Another user can create a folder of this name, with a key that they know.
-        return files.is_present(spare / SPARE_FILE) and system.is_own(spare)
+        return files.exists(spare / SPARE_FILE, skips_closed=True) and system.is_own(spare)
     except OperatorError:  # A failed home directory must not block the folders on other disks.
         return False

@@ -22,7 +22,7 @@ from node.storage.config import (
     require_unused,
     write_config,
 )
-from node.storage.files import exists, is_taken, make_directory, read_if_present, write_file
+from node.storage.files import exists, make_directory, read_if_present, write_file
 from node.storage.keystore import Keys, create_keys, is_encrypted, load_keys
 from node.storage.relay_only import copy_hidden_groups
 
@@ -35,7 +35,8 @@ NO_PASSPHRASE = (
 
 def is_new_player(data_dir: DataDir) -> bool:
     """Return True if a data directory has neither keys nor tables. Raises `OperatorError`."""
-    return not (is_taken(data_dir.identity) or data_dir.table_ids())
+    has_keys = exists(data_dir.identity, follow_symlinks=False, skips_closed=True)
+    return not (has_keys or data_dir.table_ids())
 
 
 def require_no_player(data_dir: DataDir) -> None:
@@ -125,17 +126,19 @@ def replace_player(data_dir: DataDir) -> Path:
     with trying_to(f"set the old player aside in {old.root}"):
         moved = old.identity, old.current_marker, old.stored_lobby, old.tables_root, old.results
         for path in moved:
-            if is_taken(source := data_dir.root / path.name) and not is_taken(path):
+            source = data_dir.root / path.name
+            if exists(source, follow_symlinks=False) and not exists(path, follow_symlinks=False):
                 system.replace(source, path)
         copy_hidden_groups(old, data_dir)
         if (settings := read_if_present(data_dir.config, CONFIG_BYTES_MAX)) is not None:
             write_file(old.config, settings, replace=True)
         system.sync_directory(old.root)
         system.sync_directory(data_dir.root)
-        if not is_taken(data_dir.identity):
+        if not exists(data_dir.identity, follow_symlinks=False):
             create_keys(data_dir.identity)
         names = (data_dir.root / f"old-player-{number}" for number in count(1))
-        system.replace(old.root, target := next(p for p in names if not is_taken(p)))
+        target = next(name for name in names if not exists(name, follow_symlinks=False))
+        system.replace(old.root, target)
         system.sync_directory(data_dir.root)
     return target
 

@@ -46,8 +46,7 @@ def _path(data_dir: DataDir, group: bytes, suffix: str) -> Path:
 
 
 def _is_marked(path: Path) -> bool:
-    with trying_to(f"read {path}"):
-        return exists(path, follow_symlinks=False)
+    return exists(path, follow_symlinks=False)
 
 
 def _unmark(path: Path) -> None:

@@ -14,7 +14,7 @@ from node.errors import DiskError, OperatorError, trying_to
 from node.game.registry import missing_package_in
 from node.game.versions import KNOWN_RULES, NEWEST_RULES
 from node.storage.config import DataDir
-from node.storage.files import is_present, read_choices, write_atomic
+from node.storage.files import exists, read_choices, write_atomic
 from node.storage.internet import InternetSettings
 
 FILE_BYTES_MAX = 64 << 10
@@ -88,7 +88,7 @@ def save_lobby(data_dir: DataDir, lobby: StoredLobby) -> None:
 
 def delete_lobby(data_dir: DataDir) -> None:
     """Durably delete the stored lobby, if there is one. Raises `OperatorError`."""
-    if is_present(data_dir.stored_lobby):
+    if exists(data_dir.stored_lobby):
         with trying_to(f"delete {data_dir.stored_lobby}"):
             system.remove(data_dir.stored_lobby)
             system.sync_directory(data_dir.root)

@@ -8,7 +8,7 @@ from contextlib import suppress
 
 from node.errors import OperatorError
 from node.storage.config import DataDir
-from node.storage.files import is_locked, is_present, read_if_present, write_file
+from node.storage.files import exists, is_locked, read_if_present, write_file
 from node.storage.keystore import VERSION
 
 MARK_BYTES_MAX = 256
@@ -27,8 +27,8 @@ def _read_mark(data_dir: DataDir) -> tuple[int, ...]:
             return ()
         if match := re.match(rb"rules (\d+), release (\d+)\.(\d+)\.(\d+)", mark):
             return tuple(map(int, match.groups()))
-    if not is_present(data_dir.version_mark):  # The directory is unusable, which others report.
-        return ()
+    if not exists(data_dir.version_mark, skips_closed=True):
+        return ()  # The directory is unusable, which others report.
     raise OperatorError(
         f"it is unknown which version saved your games, because {data_dir.version_mark} is "
         "unreadable: delete that file, then start the newest BitCraps that you have used"

@@ -43,7 +43,7 @@ def write_site(directory: Path) -> Path:
     """
     files = _site_files()
     folder = directory / API_VERSION
-    if exists(folder) or folder.is_symlink():
+    if exists(folder, follow_symlinks=False):
         if all(_has_content(folder / name, content) for name, content in files.items()):
             return folder
         raise OperatorError(
