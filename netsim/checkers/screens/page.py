@@ -12,6 +12,7 @@ from netsim.checkers.screens.record import TableRecord, payout_order
 from netsim.checkers.screens.sizes import Sizes
 from netsim.checkers.screens.truth import Truth
 from netsim.checkers.standings import expect
+from node.game.registry import outcome_name
 from node.replica.membership import EndGame, OpenHall, Remove, RemoveGuests
 
 _MOTIONS = {
@@ -102,7 +103,7 @@ class PageChecker:
             _, dice, payouts, shooter = record.rolls[serial, roll["number"]]
             what = f"roll {roll['number']}"
             fields = {"serial": serial, "dice": dice, "failure": "", "shooter": shooter}
-            expect_fields(what, roll, fields)
+            expect_fields(what, roll, fields | {"outcome_name": outcome_name(record.rules, dice)})
             visible = [each for each in payouts if each["player"] in listed]
             expect(f"the payouts of {what}", sorted(roll["payouts"], key=payout_order), visible)
             if truth.is_crowd or roll["top_wins"]:

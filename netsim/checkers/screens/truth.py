@@ -153,6 +153,7 @@ class Truth:
         pauser = self.agreed.game.pause.paused_by
         return self._session_view() | {
             "table": self.record.table.descriptor.name,
+            "game": self.record.rules.name,
             "chain": self.record.table.chain_id.hex(),
             "state_root": self.agreed.root.hex(),
             "bank": position.bank,
