@@ -31,7 +31,7 @@ TERMINAL_ONLY = (
     "node/app/hosting.py", "node/app/lobby_console.py", "node/app/run.py", "node/app/standby.py",
     "node/app/verdict.py", "node/settings/table_arguments.py:with_preset",
     "node/control/control_socket.py:_connect", "node/network/diagnostics.py:_check_bluetooth",
-    "node/bots/simulation.py", "node/bots/shooters.py", "node/proofs/audit.py:audit_file",
+    "node/bots/simulation.py", "node/proofs/audit.py:audit_file",
     "node/control/commands.py", "node/web/guests/public_check.py:_loopback_advice",
     "node/results/standings_text.py:standings_text", "node/results/standings_text.py:results_text",
     # Command lines of child processes, parts of hints, and comments in the configuration file.
