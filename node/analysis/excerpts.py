@@ -12,6 +12,7 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
+from consensus.encoding import INT_MAX
 from consensus.simplex.views import VIEWS_KEPT
 from node.analysis.outline import Mentions, Outliner
 from node.analysis.periods import Period
@@ -43,9 +44,7 @@ class _OutlinedRun:
         heights = (height for each in self._outline for height in each.heights)
         if max(self._run.height, max(heights, default=0)) + self._margin < first:
             return 0
-        # A run begins by executing the blocks since the last snapshot again.
-        has_passed = self._previous is not None and self._previous.height > last + QUIET_BLOCKS
-        length = 0 if has_passed else self._run.recorded.length_through(last + self._margin)
+        length = _length_to_pass(self._run, self._previous, last)
         subjects = self._subjects(min(length, self._run.recorded.length_through(last)))
         return self._extended(
             length,
@@ -63,9 +62,13 @@ class _OutlinedRun:
             length, lambda each: any(first - 1 <= view <= last + 1 for view in each.views)
         )
 
+    def length_for_inputs(self, until_ms: int) -> int:
+        """Return the length that has all events up to a time."""
+        return self._extended(0, lambda each: each.earliest_ms <= until_ms)
+
     def length_until(self, until_ms: int) -> int:
         """Return the length that has all events up to a time, and the results of their actions."""
-        length = self._extended(0, lambda each: each.earliest_ms <= until_ms)
+        length = self.length_for_inputs(until_ms)
         subjects = self._subjects(length)
         return self._extended(length, lambda each: not subjects.isdisjoint(each.proposed))
 
@@ -86,6 +89,14 @@ class _OutlinedRun:
         recorded = self._run.recorded
         height = max([recorded.height_after(index), *self._outline[index].heights])
         return max(recorded.length_through(height + self._margin), index + 1)
+
+
+def _length_to_pass(run: TimedRun, previous: TimedRun | None, height: int) -> int:
+    """Return the length after which only a late message can concern the block at `height`."""
+    # A run begins by executing the blocks since the last snapshot again.
+    if run.is_continuation and previous is not None and previous.height > height + QUIET_BLOCKS:
+        return 0
+    return run.recorded.length_through(height + _margin(run))
 
 
 def _margin(run: TimedRun) -> int:
@@ -118,7 +129,9 @@ class Excerpter:
                 lengths.append(run.length_for_views(*views, may_start_there=is_previous_whole))
             return min(lengths)
 
-        return [self._shortened(source, length_of, period) for source in self._sources]
+        is_of_blocks = views is None and period[1] == TIME_MS_MAX
+        last = blocks[1] if blocks and is_of_blocks else INT_MAX
+        return [self._shortened(source, length_of, last, period) for source in self._sources]
 
     def of_bet(self, first: int, last: int, until_ms: int) -> list[Recording]:
         """Return excerpts for an operation that became final in the block at the height `first`.
@@ -127,21 +140,25 @@ class Excerpter:
         """
 
         def length_of(run: _OutlinedRun, _is_previous_whole: bool) -> int:
-            return max(run.length_for_blocks(0, last), run.length_until(until_ms))
+            return max(run.length_for_blocks(0, last), run.length_for_inputs(until_ms))
 
-        return [self._shortened(from_block(each, first), length_of) for each in self._sources]
+        return [self._shortened(from_block(each, first), length_of, last) for each in self._sources]
 
     def _shortened(
         self,
         source: Recording,
         length_of: Callable[[_OutlinedRun, bool], int],
+        last: int,
         period: Period = (0, TIME_MS_MAX),
     ) -> Recording:
+        """Shorten each run. `last` is the last block that the question concerns, or `INT_MAX`."""
         runs: list[TimedRun] = []
         for run in source.runs(*period):
             previous = runs[-1] if runs else None
-            is_shortable = _is_shortable(source, run) and not run.recorded.is_excerpt
-            if not is_shortable or (outline := self._outliner.outline(run)) is None:
+            outline = None
+            if _is_shortable(source, run) and not run.recorded.is_excerpt:
+                outline = self._outliner.outline(run, _length_to_pass(run, previous, last))
+            if outline is None:
                 runs.append(run)
                 continue
             is_previous_whole = previous is None or not previous.recorded.is_excerpt

@@ -339,6 +339,14 @@ class RingSegment(NamedTuple):
         """Yield the segment's entries, or nothing if a running node has deleted the file."""
         yield from _decode_entries(self.path, self.content())
 
+    def stored_inputs(self) -> list[Input | BareInput] | None:
+        """Return the inputs as they are stored, which is faster than `read`, or None for a gap."""
+        try:
+            entries = _ENTRIES.decode(self.content())
+        except DecodeError:
+            return None
+        return [entry for entry in entries if isinstance(entry, (BareInput, Input))]
+
     def content(self) -> bytes:
         """Return the segment's bytes, or b"" if a running node has deleted the file."""
         try:
