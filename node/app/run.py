@@ -104,10 +104,13 @@ class RunOptions(msgspec.Struct, frozen=True, kw_only=True):
 
 
 @asynccontextmanager
-async def _printing(node: Node, show_stage: Callable[[StageChanged], None]) -> AsyncIterator[None]:
+async def _printing(
+    node: Node, show_stage: Callable[[StageChanged], None]
+) -> AsyncIterator[Callable[[], None]]:
     """Print the node's notices, and pass its `StageChanged` events to `show_stage`.
 
     This lasts while the context is active. Events that are still queued on exit are shown too.
+    The context gives a function that shows the queued events now, ahead of other output.
     """
 
     def show(event: Event | EventsDropped) -> None:
@@ -121,15 +124,18 @@ async def _printing(node: Node, show_stage: Callable[[StageChanged], None]) -> A
             while True:
                 show(await events.receive())
 
+    def show_queued() -> None:
+        for event in events.drain():
+            show(event)
+
     with node.events.subscribe(Notice, StageChanged) as events:
         try:
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(follow)
-                yield
+                yield show_queued
                 nursery.cancel_scope.cancel()
         finally:
-            for event in events.drain():
-                show(event)
+            show_queued()
 
 
 async def run_node(
@@ -159,7 +165,7 @@ async def run_node(
     console = LobbyConsole(node, qr=options.qr, how_to_start=options.how_to_start)
     async with AsyncExitStack() as stack:
         read = await stack.enter_async_context(keyboard()) if has_terminal else None
-        await stack.enter_async_context(_printing(node, console.show))
+        show_queued = await stack.enter_async_context(_printing(node, console.show))
         nursery = await stack.enter_async_context(node.running())
         begin(node)
         servers = Servers(node, nursery)
@@ -182,6 +188,7 @@ async def run_node(
         with suppress(NoTableError):  # The node reports the reason itself.
             table = await node.at_table()
             if options.prints_invite:
+                show_queued()
                 console.show_invite(table.group.link)
             if at_table is not None:
                 nursery.start_soon(at_table)
