@@ -198,7 +198,8 @@ class _Instruments(set[str]):
     """Replaces trio's `Instruments`, so that a process's instruments see only its own tasks.
 
     Each node has an instrument. If each saw all tasks, the cost of a step would grow with the
-    number of nodes. The set holds the names of the hooks that have been in use.
+    number of nodes. An instrument of the simulator itself does see all. The set holds the names of
+    the hooks that have been in use.
     """
 
     def __init__(self, of_simulator: Instruments) -> None:
@@ -226,7 +227,10 @@ class _Instruments(set[str]):
 
     def call(self, name: str, *args: Any) -> None:  # noqa: ANN401  (each hook has its own)
         process = args[0].context.get(PROCESS) if "task" in name else None
-        for hook in self._hooks.get((process, name), ()):
+        hooks = self._hooks.get((None, name), [])
+        if process is not None:
+            hooks = hooks + self._hooks.get((process, name), [])
+        for hook in hooks:
             try:
                 hook(*args)
             except Exception:  # A run fails on a logged exception, and names it.
