@@ -35,13 +35,22 @@ class Game:
     """
 
     def __init__(
-        self, held: Sequence[HeldResult], best: Sequence[HeldResult], choices: Sequence[bytes]
+        self,
+        held: Sequence[HeldResult],
+        best: Sequence[HeldResult],
+        choices: Sequence[bytes],
+        *,
+        is_past: bool,
     ) -> None:
-        """Judge the results in `held`, of which `best` are `accepted`. See `Labels.choices`."""
+        """Judge the results in `held`, of which `best` are `accepted`. See `Labels.choices`.
+
+        `is_past` says that the player has gone on to another game, and left this one's podium.
+        """
         verified = [each for each in held if each.is_verified]
         own_last = sorted(verified, key=lambda each: (each.source, each.rank))
         self._tables = {each.summary.chain_id: each for each in own_last}
-        self.chosen = chosen = self._choose(held, best, choices)
+        chosen = self._choose(held, best, choices)
+        self.chosen = chosen = self._best_own_end(chosen, best) if chosen and is_past else chosen
         self.counted = [chosen] if chosen else []
         if chosen and not _has_whole_game(chosen):
             self.counted = [each for each in best if not _has_whole_game(each)]
@@ -119,6 +128,19 @@ class Game:
         chosen = None
         for each in in_order:
             if chosen is None or self._outranks(each, chosen):
+                chosen = each
+        return chosen
+
+    def _best_own_end(self, chosen: HeldResult, best: Sequence[HeldResult]) -> HeldResult:
+        """Return a branch that the player has left for `chosen`, if it has had the better end.
+
+        The others at `chosen` are asked to count it. Nobody is asked about a table of their own.
+        """
+        if chosen.summary.status != Status.ENDED or not self._has_attended(chosen.summary.chain_id):
+            return chosen
+        for each in sorted(best, key=lambda each: each.rank):
+            is_left = each is not chosen and self._has_attended(each.summary.chain_id)
+            if is_left and self._has_overtaken(each, chosen):
                 chosen = each
         return chosen
 
@@ -220,8 +242,11 @@ class Tally:
         """Judge `results` for the identity key `me`. `choices` is `Labels.choices`."""
         tables = accepted(results, me)
         best = _by_game(tables)
+        own = {held.summary.chain_id: held for held in results if held.source == Source.OWN}
+        latest = next((own[each].summary.game for each in reversed(choices) if each in own), None)
         self.games = {
-            game: Game(held, best[game], choices) for game, held in _by_game(results).items()
+            game: Game(held, best[game], choices, is_past=latest not in {game, None})
+            for game, held in _by_game(results).items()
         }
         counted = [held for game in self.games.values() for held in game.counted]
         self.order = GameOrder(results, counted)

@@ -310,6 +310,16 @@ def test_own_branch_that_ends_later_overtakes_a_confirmed_end_only_if_it_is_bett
     assert [name for name, state in states(store).items() if state != "replaced"] == [counted]
 
 
+@pytest.mark.parametrize(("left", "counted"), [("ABD", "ABD"), ("A", "CD")])
+def test_left_branch_with_the_better_end_counts_once_the_next_game_has_begun(
+    store: ResultStore, left: str, counted: str
+) -> None:
+    attend(store, FOUR, ended(table(left, FOUR)), ended(CD, validators="CDA"))
+    assert states(store) == {"CD": "played"}
+    attend(store, table("AE"))
+    assert states(store) == {counted: "played", "AE": "played"}
+
+
 def test_open_branch_is_only_as_large_as_its_last_table(store: ResultStore) -> None:
     """B was alone, and was rightly offered the end at C's table. A must be asked about it too."""
     attend(store, FOUR, AB)
