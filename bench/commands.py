@@ -3,7 +3,7 @@
 Run `python -m bench.commands`. It generates games, scenarios and a strategy from a seed, and starts
 each command with an empty cache. A row has the CPU time for both inputs and their ratio, which is
 the growth. Its last columns are for the large input: the CPU time divided by the elapsed time, and
-the peak of the resident memory of all processes. A call's memory is that of its whole program.
+the peak resident memory of the largest process. A call's memory is that of its whole program.
 
 With `--against CHECKOUT`, each row also has the CPU time for the large input divided by that of
 another source tree. It needs Linux. `doctor` and the app use the local network.

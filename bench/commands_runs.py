@@ -71,12 +71,10 @@ class Program:
         return RunFailedError(lines[-1] if lines else self.text()[-200:])
 
     def _sample(self) -> None:
-        resident = 0
         for process in (self.process, *self.process.children(recursive=True)):
             with suppress(psutil.NoSuchProcess):
                 self.cpu_s[process.pid] = sum(process.cpu_times()[:2])
-                resident += process.memory_info().rss
-        self.memory_bytes = max(self.memory_bytes, resident)
+                self.memory_bytes = max(self.memory_bytes, process.memory_info().rss)
 
     def _total_cpu_s(self) -> float:
         with_reaped_children = sum(self.process.cpu_times()[:4])
