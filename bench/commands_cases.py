@@ -26,7 +26,7 @@ class Size(Enum):
 
 
 class Command(NamedTuple):
-    """A command line, in whose words `bench.commands` replaces the fields in braces.
+    """A command line with fields in braces, which `bench.commands` fills in.
 
     Attributes:
         line: The command. Without `size`, it runs once.

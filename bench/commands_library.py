@@ -50,7 +50,7 @@ class Workload:
 
     @contextmanager
     def timing(self, call: str, times: int = 1) -> Iterator[None]:
-        """Note the CPU time of a block that makes a call so many `times`."""
+        """Record the CPU time per call of a block. `times` is its number of calls."""
         start = time.process_time()
         yield
         self.found[call] = (time.process_time() - start) / times

@@ -30,7 +30,7 @@ nodes.count = 16
 liveness.rolls = 0
 expect = {bets = 0, rolls = 0}
 """
-"""Sixteen whole nodes start, bet and come to rest. A roll would take several times as long."""
+"""Sixteen nodes of the node tier start and bet. A roll would take several times as long."""
 WORKLOADS = {"party-swarm": "party-swarm", "swarm": "swarm", "sixteen": SIXTEEN_NODES}
 """The name of a built-in scenario, or the text of another, by the workload's name."""
 _WORKER = """

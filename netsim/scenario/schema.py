@@ -244,7 +244,7 @@ class WorkloadSection(_Section, frozen=True):
         buttons: What the players press when their screen offers it: `play-again` once a game has
             ended, `continue` at a stalled table, and `offer` to rejoin others who play at another
             table. Node tier only.
-        whims: The [buttons](#buttons) that people also press now and then, until healing. They need
+        whims: The [buttons](#buttons) that people also press at random, until healing. They need
             all three `buttons`.
         reaction: The time from a player's look at the screen to the click on a button.
     """

@@ -92,7 +92,7 @@ def last_change(
 
 
 def _root_at_start(run: RecordedRun) -> Digest | None:
-    """Return the root of the members tree, if a run continues another with no change under way."""
+    """Return the root of the members tree, if a run continues another with no pending change."""
     started = next(replay_entries(islice(run.read(), 1)), None)
     if not (isinstance(started, RunStarted) and started.playback and started.start.same_process):
         return None

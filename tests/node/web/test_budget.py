@@ -438,9 +438,9 @@ async def test_task_that_leaves_a_batch_gets_no_turn(autojump_clock: MockClock) 
     budget, served = Budget(KB), []
     budget.is_crowded = True
 
-    async def tap(name: str, at_ms: int, patience_ms: int) -> None:
+    async def tap(name: str, at_ms: int, timeout_ms: int) -> None:
         await trio.sleep(at_ms * MS)
-        with budget.ticket(), trio.move_on_after(patience_ms * MS):
+        with budget.ticket(), trio.move_on_after(timeout_ms * MS):
             await budget.next_turn(in_batch=True)
             served.append((name, round(autojump_clock.current_time() / MS)))
 

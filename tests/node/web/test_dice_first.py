@@ -211,7 +211,7 @@ async def test_dice_that_an_earlier_table_has_left_in_the_queue_are_not_sent(
         assert (await socket.next("dice", "reply"))["type"] == "reply"
 
 
-async def test_account_proof_is_built_anew_after_a_roll_but_not_after_a_bet(
+async def test_account_proof_is_rebuilt_after_a_roll_but_not_after_a_bet(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     prove, built = KeptState.account_proof, []
