@@ -27,7 +27,7 @@ PARTY = "party-swarm"
 def _tie_broken(patcher: Patcher) -> None:
     """Tied players are shown different places."""
     rank = Ranking.rank
-    patcher.patch(Ranking, "rank", lambda self, n: rank(self, n) and 1 + self._ranked.index(n))
+    patcher.patch(Ranking, "rank", lambda self, n: rank(self, n) and 1 + self.slots.index(n))
 
 
 @bug("finale-misplaced", rule="screen", scenario=PARTY, seeds=10)
