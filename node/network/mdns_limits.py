@@ -6,6 +6,7 @@ replaces its private listener class, and `pyproject.toml` limits its version.
 """
 
 import errno
+from asyncio import BaseTransport
 from collections.abc import Sequence
 from contextlib import suppress
 from functools import cached_property
@@ -15,6 +16,7 @@ from typing import override
 from zeroconf import Zeroconf, _engine, current_time_millis
 from zeroconf._listener import AsyncListener
 
+from transport.forking import keep_from_forks
 from transport.rate_limit import TokenBucket
 
 ENTRIES_MAX = 64
@@ -37,6 +39,13 @@ class LimitedZeroconf(Zeroconf):
 
 
 class _LimitedListener(AsyncListener):
+    @override
+    def connection_made(self, transport: BaseTransport) -> None:
+        super().connection_made(transport)
+        if isinstance(self.zc, LimitedZeroconf):
+            self.fileno = transport.get_extra_info("socket").fileno
+            keep_from_forks(self)
+
     @override
     def datagram_received(
         self, data: bytes, addrs: tuple[str, int] | tuple[str, int, int, int]

@@ -1,6 +1,8 @@
 """The limits on what zeroconf reads and caches."""
 
 import asyncio
+import multiprocessing
+import socket
 import struct
 from concurrent.futures import ThreadPoolExecutor
 
@@ -48,6 +50,33 @@ def test_other_services_take_no_room_from_tables() -> None:
 
 def test_zeroconf_of_an_embedding_program_still_finds_other_services() -> None:
     assert records_cached_after(response(0, 3, "_ipp._tcp.local."), kind=Zeroconf) == 3
+
+
+@pytest.mark.process
+@pytest.mark.posix("forks")
+@pytest.mark.real_os("forks")
+@pytest.mark.filterwarnings("ignore:.*use of fork:DeprecationWarning")
+def test_forked_worker_does_not_keep_the_socket():
+    context = multiprocessing.get_context("fork")
+    ours, theirs = context.Pipe()
+    worker = context.Process(target=lambda: (theirs.send("started"), theirs.recv()), daemon=True)
+
+    async def fork_while_open():
+        async with AsyncZeroconf(zc=LimitedZeroconf(["127.0.0.1"], unicast=True)) as client:
+            await client.zeroconf.async_wait_for_start()
+            worker.start()
+            assert ours.recv() == "started"
+            return client.zeroconf.engine.readers[0].sock.getsockname()
+
+    with ThreadPoolExecutor(1) as thread:
+        address = thread.submit(asyncio.run, fork_while_open()).result()
+    try:
+        with socket.socket(type=socket.SOCK_DGRAM) as probe:
+            probe.bind(address)
+        assert worker.is_alive()
+    finally:
+        ours.send("stop")
+        worker.join()
 
 
 def test_flood_is_dropped_unread_and_the_limit_recovers(monkeypatch: pytest.MonkeyPatch) -> None:
