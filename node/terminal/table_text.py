@@ -44,14 +44,14 @@ BETS_IN_HELP_MAX = 10
 BOARD_WIDTH = 12
 """Width to which each label, such as the point, is padded in the line that shows the board."""
 COMMAND_HELP = (
-    ("roll", "roll the dice when you're the shooter"),
+    ("roll", "start the roll when you're the shooter"),
     ("ready", "tell the shooter that you're done betting"),
     ("down [BET [CHIPS]]", "take down bets, or part of one: `take 6 off the 8`"),
     ("off BET, on BET", "turn a bet (or `all`) off or on; `default BET` resets"),
     ("same bet", "repeat your last bets"),
     ("rebuy", "top your chips up to the buy-in, if the table allows"),
-    ("decline", "pass the dice to the next player, when allowed"),
-    ("pause, resume", "stop or restart the dice for everyone"),
+    ("decline", "let the next player shoot, when allowed"),
+    ("pause, resume", "stop or restart the rolls for everyone"),
     ("sit, leave", "take a seat, or give it up; see also `help leave`"),
     ("games, players", "list the open sessions, or the players"),
     ("standings", "show who is winning, in this game and in all games"),
