@@ -197,6 +197,7 @@ def test_tools_apply_to_the_parts_of_a_combination(show):
     assert tap(page, "#tool-press", horn) == [["bets", doubled]]
     assert tap(page, "#tool-down", horn) == [["take_down", "aces"], ["take_down", "yo"]]
     assert tap(page, "#tool-down", horn) == []
+    assert tap(page, "#tool-undo") == [["bet", "yo", 6], ["bet", "aces", 4]]
 
 
 def test_tools_apply_to_a_bet_that_has_moved_to_a_number(show):

@@ -30,7 +30,7 @@ export const betting = {
   tool: null,
   /** @type {Pending} */
   pending: {},
-  /** @type {[string, number][][]} The `deltas` of each change since the last roll. */
+  /** @type {[string, number][][]} The `deltas` of each tap since the last roll. */
   undoStack: [],
   /**
    * The viewer's last bet.
@@ -122,9 +122,28 @@ async function changeStakes(deltas, operation) {
     else if (chips > 0) betting.receipt = { n: chips, name, roll, operation };
     if (!height) sessionStorage.setItem(stakeItem(name), String(tappedStake(name) - added));
   }
-  if (!height) betting.undoStack = betting.undoStack.filter((entry) => entry !== deltas);
+  if (!height) forgetUndo(deltas);
   dropConfirmedChanges();
   redraw();
+}
+
+/** @param {[string, number][]} refused */
+function forgetUndo(refused) {
+  betting.undoStack = betting.undoStack
+    .map((deltas) => deltas.filter((delta) => !refused.includes(delta)))
+    .filter((deltas) => deltas.length);
+}
+
+/**
+ * Make several changes for one tap, so that one Undo reverts them all, starting with the last.
+ *
+ * @param {() => void} changeAll
+ */
+function asOneTap(changeAll) {
+  const depth = betting.undoStack.length;
+  changeAll();
+  const deltas = betting.undoStack.splice(depth).reverse().flat();
+  if (deltas.length) betting.undoStack.push(deltas);
 }
 
 /** Stop waiting for the blocks that a server has named for the pending changes. */
@@ -208,11 +227,20 @@ export function takeDown(name, amount = Infinity) {
     : changeStakes([[name, -stake]], op.takeDown(name));
 }
 
+/** @param {string[]} names */
+export function takeDownAll(names) {
+  asOneTap(() => {
+    for (const name of names) takeDown(name);
+  });
+}
+
 export function repeatBets() {
   if (noBetsReason(game)) return feedback.say(noBetsReason(game));
   const bets = repeatableBets(game);
   if (!bets.length) feedback.say(t("table.nothingToRepeat"));
-  for (const [name, n] of bets) placeBet(name, n);
+  asOneTap(() => {
+    for (const [name, n] of bets) placeBet(name, n);
+  });
 }
 
 /** @param {?Tool} name */

@@ -2,7 +2,7 @@
 
 import { cardRemedy, cardStake, profit } from "../../game/amounts.js";
 import { betTitle, blockedReason, noBetsReason, plainBet } from "../../game/bets.js";
-import { betting, placeBet, takeDown } from "../../game/betting.js";
+import { betting, placeBet, takeDownAll } from "../../game/betting.js";
 import { handDetail, handName } from "../../game/hands.js";
 import { TAP_GUARD_MS } from "../../game/next_step.js";
 import { stakesInPlay } from "../../game/restored.js";
@@ -137,7 +137,7 @@ function takeBackSheet() {
   const takeBack = (names) =>
     singleClick(() => {
       closeSheet();
-      for (const name of names) takeDown(name);
+      takeDownAll(names);
     });
   const names = [...game.betControls.keys()].filter((name) => stakes[name]);
   const rows = names.map((name) => {

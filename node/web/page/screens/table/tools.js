@@ -2,7 +2,13 @@
 
 import { roomOn } from "../../game/amounts.js";
 import { closedReason } from "../../game/bets.js";
-import { isKnownStake, placeBet, placeCombination, takeDown } from "../../game/betting.js";
+import {
+  isKnownStake,
+  placeBet,
+  placeCombination,
+  takeDown,
+  takeDownAll,
+} from "../../game/betting.js";
 import { areaOf } from "../../game/model.js";
 import { game } from "../../lib/store.js";
 import { t } from "../../texts/catalog.js";
@@ -73,7 +79,7 @@ function toCombination(tool, combination) {
   if (tool === "explain") return openCombinationSheet(combination.name);
   const held = combination.parts.map(({ name }) => name).filter((name) => game.displayedBets[name]);
   if (!held.length) return toast(t("table.noBetHere"));
-  if (tool === "down") return held.map((name) => takeDown(name));
+  if (tool === "down") return takeDownAll(held);
   if (!held.every(canBeDoubled)) return openCombinationSheet(combination.name);
   return placeCombination(
     combination,
