@@ -12,12 +12,12 @@ const PATCH_MS = 200;
 
 async function serve() {
   const { Room, Server } = require("@colyseus/core");
-  const { Encoder, StateView, schema } = require("@colyseus/schema");
+  const { Encoder, StateView, schema, t } = require("@colyseus/schema");
   const { WebSocketTransport } = require("@colyseus/ws-transport");
   Encoder.BUFFER_SIZE = 2 ** 20;
-  const chips = { map: "number" };
-  const Seat = schema({ name: "string", stack: "number", ready: "boolean", bets: chips });
-  const Table = schema({ rolls: "number", totals: chips, seats: { map: Seat, view: true } });
+  const chips = () => t.map("number");
+  const Seat = schema({ name: t.string(), stack: t.number(), ready: t.boolean(), bets: chips() });
+  const Table = schema({ rolls: t.number(), totals: chips(), seats: t.map(Seat).view() });
 
   class Craps extends Room {
     onCreate() {
@@ -76,7 +76,7 @@ async function serve() {
 }
 
 async function play() {
-  const { Client } = require("colyseus.js");
+  const { Client } = require("@colyseus/sdk");
   const server = fork(__filename, process.argv.slice(2));
   server.on("exit", () => process.exit(1));
   async function reply() {

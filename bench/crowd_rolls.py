@@ -34,10 +34,10 @@ from tests.harness.crowd_phones import Code, Guest, ask_without_end, never_read,
 from tests.harness.data_dirs import create_data_dirs
 
 COLYSEUS = (
-    "@colyseus/core@0.16.26",
-    "@colyseus/schema@3.0.76",
-    "@colyseus/ws-transport@0.16.5",
-    "colyseus.js@0.16.22",
+    "@colyseus/core@0.18.33",
+    "@colyseus/schema@5.0.53",
+    "@colyseus/ws-transport@0.18.4",
+    "@colyseus/sdk@0.18.11",
 )
 RULES = "betting_min_ms=0", "betting_max_ms=600000", "absent_ms=3600000", "hall=1"
 """The shooter rolls when every tap is answered, so no timer may come first."""
