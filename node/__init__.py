@@ -19,4 +19,4 @@ line do not import each other.
 The single modules beside them serve several layers. `docs/architecture.md` explains the design.
 """
 
-__version__ = "0.6.0"
+__version__ = "0.7.0"

@@ -18,7 +18,15 @@ SEAT_MOVES_RULES = 20
 """From this rules version on, a restored seat moves to the new member with its chips and bets."""
 PACKAGED_GAMES_RULES = 20
 """From this rules version on, a table can play a game from a package."""
-RELEASES = {3: "0.1.0", 9: "0.2.0", 12: "0.3.0", 15: "0.4.0", 18: "0.5.0", 19: "0.6.0"}
+RELEASES = {
+    3: "0.1.0",
+    9: "0.2.0",
+    12: "0.3.0",
+    15: "0.4.0",
+    18: "0.5.0",
+    19: "0.6.0",
+    20: "0.7.0",
+}
 """The first release with each rules version. The versions in between were never released."""
 
 
