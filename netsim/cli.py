@@ -463,8 +463,10 @@ def _progress_line(scenario: Scenario) -> Iterator[Callable[[int], None]]:
     line = ProgressLine()
 
     def progress(now_ms: int) -> None:
-        seconds, left = now_ms / 1000, line.time_left(now_ms, scenario.duration.ms)
-        line.draw(f"{seconds:.0f} s simulated, {seconds / line.seconds:.1f} s/s, {left}")
+        seconds, left = now_ms / 1000, "finishing"
+        if now_ms < scenario.duration.ms:  # The run's end after that cannot be predicted.
+            left = line.time_left(now_ms, scenario.duration.ms)
+        line.draw(f"{seconds:.0f} s simulated, {seconds / line.seconds:.2f} s/s, {left}")
 
     with line:
         yield progress

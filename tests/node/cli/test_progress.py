@@ -8,8 +8,10 @@ from pathlib import Path
 
 import pytest
 
+from netsim.cli import cli as netsim
 from node.cli.main import run_command
 from node.cli.progress import ProgressLine, showing_activity
+from tests.netsim.scenarios import LIVENESS_FAILURE_SCENARIO
 
 pytestmark = pytest.mark.posix("opens a pseudo-terminal")
 
@@ -45,6 +47,18 @@ def test_line_never_wraps_and_is_erased(char: str, shown: str) -> None:
             line.draw(char * 100)
         sys.stderr.write("$\n")
         assert read_until(screen, b"$").split(b"\r") == [b"", shown.encode(), b" " * 39, b"$"]
+
+
+def test_simulation_predicts_no_end_once_its_duration_has_passed(tmp_path, monkeypatch):
+    monkeypatch.setattr("node.cli.progress.REDRAW_SECONDS", 0)
+    (scenario := tmp_path / "stuck.toml").write_text(LIVENESS_FAILURE_SCENARIO, "utf-8")
+    with stderr_on_terminal() as screen:
+        with pytest.raises(SystemExit):
+            netsim(["run", str(scenario), "--seed", "1", "--no-save"])
+        sys.stderr.write("$\n")
+        lines = {line.split(b" s ")[0]: line for line in read_until(screen, b"$").split(b"\r")}
+    assert b"finishing" not in lines[b"3"]
+    assert b"finishing" in lines[b"5"]
 
 
 def test_work_continues_after_the_terminal_has_closed() -> None:
