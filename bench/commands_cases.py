@@ -64,6 +64,7 @@ def _log(line: str, growth_max: float = math.inf, memory_mb_max: float = math.in
 PROVE = "bitcraps prove --data {anna} --out proof"
 SIMULATE = "bitcraps simulate --game {game} --seed {seed} --hands {size} --strategy"
 RUN = "netsim run {scenario} --seed {seed}"
+FAILING = "--plugin {plugin}"
 CASES = (
     Command("bitcraps init --data new --nickname Anna"),
     Command("bitcraps site site"),
@@ -103,7 +104,7 @@ CASES = (
     Command(RUN, Size.SECONDS),
     Command("netsim report {run}", Size.SECONDS, before=RUN),
     Command("netsim replay {run}", Size.SECONDS, before=RUN),
-    Command("netsim shrink {run}", Size.SECONDS, f"{RUN} --plugin {{plugin}}", exit_codes=(1,)),
+    Command(f"netsim shrink {{run}} {FAILING}", Size.SECONDS, f"{RUN} {FAILING}", exit_codes=(1,)),
     Command("netsim sweep swarm-short --seeds {seeds}", Size.SEEDS),
 )
 
