@@ -57,12 +57,12 @@ one taking all turns and then waiting for long.
 """
 CREDIT_SECONDS = 0.01
 """The time for which a client that was idle goes ahead of the busy ones. It covers a few taps."""
-TOTAL_CREDIT_SECONDS, TOTAL_DEBT_SECONDS = 2, 3
+TOTAL_CREDIT_SECONDS, TOTAL_DEBT_SECONDS = 0.5, 1
 """Divided by the number of waiting clients, these limit the credit and the debt of each.
 
 Credit is the time that a client has used less than the busy ones, and debt what it has used more.
-The sum is the most work for which a client waits, beyond one turn of each of the others. The price
-is that clients whose turns exceed the debt limit get equal turns instead of equal time.
+A client waits for at most twice their sum in work, or for three turns of each of the others. The
+price is that clients whose turns exceed the debt limit get equal turns instead of equal time.
 """
 CLIENT_STEP_SECONDS_MAX = 0.005
 """The most that a client is charged for one step. A longer one has done work for everybody, such
@@ -175,6 +175,8 @@ class _FairQueue[Key, Item]:
             self._used.clear()
         if key not in self._waiting:
             self._waiting[key] = OrderedDict()
+            if key in self._used:  # The limit has fallen if more keys wait than at its last charge.
+                self._used[key] = min(self._used[key], self._virtual_time + self._debt_max())
             heapq.heappush(self._order, (self._start(key), next(self._arrivals), key))
         self._waiting[key][item] = None
 
@@ -200,7 +202,7 @@ class _FairQueue[Key, Item]:
         return None
 
     def charge(self, key: Key, seconds: float) -> None:
-        debt_max = TOTAL_DEBT_SECONDS / max(1, len(self._waiting))
+        debt_max = self._debt_max()
         self._used[key] = min(self._start(key) + seconds, self._virtual_time + debt_max)
         self._used.move_to_end(key)
         if len(self._used) > CLIENTS_REMEMBERED:
@@ -208,6 +210,9 @@ class _FairQueue[Key, Item]:
         # Without this, a supply of new keys would stay ahead of all that have ever been served. It
         # is half the pace of the busy keys, so that they use their credit up.
         self._virtual_time += min(seconds, debt_max) / (2 * max(1, len(self._waiting)))
+
+    def _debt_max(self) -> float:
+        return TOTAL_DEBT_SECONDS / max(1, len(self._waiting))
 
     def _start(self, key: Key) -> float:
         credit = min(CREDIT_SECONDS, TOTAL_CREDIT_SECONDS / max(1, len(self._waiting)))

@@ -202,6 +202,21 @@ async def test_tap_does_not_wait_for_the_credit_of_thousands_who_join_a_flood(
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("at_first", [400, 1_500])
+async def test_tap_passes_seats_that_come_and_go_with_new_credit(autojump_clock, at_first):
+    """A hall's seats do that while their actions wait for the rate limit."""
+    seats = itertools.cycle([Client(Part.SEATS, str(n)) for n in range(4_999)]).__next__
+    async with loaded(autojump_clock) as load:
+        load.flood(seats, at_first, MS)
+        await trio.sleep(1)
+        for _ in range(2):
+            await load.request(ANN, limits.CLIENT_STEP_SECONDS_MAX)
+        load.flood(seats, 1_500 - at_first, MS)
+        await trio.sleep(0.1)
+        assert await load.request(ANN, MS) < 9  # One turn for each takes 2 s.
+
+
+@pytest.mark.slow
 async def test_one_costly_tap_does_not_wait_until_thousands_have_used_as_much(
     autojump_clock: MockClock,
 ) -> None:
