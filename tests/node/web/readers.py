@@ -21,6 +21,10 @@ LISTEN_JS = """() => {
 TAB_STOPS_MAX = 20
 
 
+def _is_button(tree: str, name: str) -> bool:
+    return bool(re.match(f"- '?button \"(?:{name})", tree))
+
+
 class Reader:
     """A player who sees nothing of `page`. `transcript` has all that `listen` has returned."""
 
@@ -50,7 +54,7 @@ class Reader:
         for _ in range(TAB_STOPS_MAX):
             if not buttons.count():
                 break
-            if re.match(f"- '?button \"(?:{name})", self.focused()):
+            if _is_button(self.focused(), name):
                 return True
             self.page.keyboard.press("Tab")
         return False
@@ -58,7 +62,8 @@ class Reader:
     def press(self, name: str) -> bool:
         """Like `tab_to`, but also press Enter once the button is enabled."""
         while self.tab_to(name):
-            if "[disabled]" not in self.focused():
+            focused = self.focused()  # It is empty if the page has just replaced the button.
+            if _is_button(focused, name) and "[disabled]" not in focused:
                 self.page.keyboard.press("Enter")
                 return True
             self.page.wait_for_timeout(50)

@@ -215,6 +215,32 @@ def test_phone_with_a_large_font_keeps_its_button_in_view(show: Open) -> None:
     assert bottom <= PHONE["height"]
 
 
+REDRAW_JS = """() => {
+  window.presses = 0;
+  const draw = (isDisabled) => {
+    const button = document.createElement("button");
+    Object.assign(button, { textContent: "Roll", ariaDisabled: isDisabled });
+    button.onclick = () => (presses += !isDisabled);
+    document.body.replaceChildren(button);
+    button.focus();
+  };
+  let left = 300;
+  const timer = setInterval(() => {
+    draw(--left > 0);
+    if (!left) clearInterval(timer);
+  });
+  draw(true);
+}"""
+"""Replaces a focused, disabled button many times, and then enables it."""
+
+
+def test_reader_does_not_take_a_redrawn_button_for_an_enabled_one(show: Open) -> None:
+    reader = Reader(page := show(TARGET, RULES).context.new_page())
+    page.evaluate(REDRAW_JS)
+    wait_until(reader, partial(reader.press, "Roll"))
+    assert page.evaluate("presses") == 1
+
+
 CALL = r"\d+ at once|The target is|\d+: the target is still|\d+ came first"
 """Matches the line that announces a roll."""
 
