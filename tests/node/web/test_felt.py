@@ -65,6 +65,19 @@ def test_every_kind_of_bet_can_be_placed_and_undone(show: Open) -> None:
     }  # fmt: skip
 
 
+def test_one_undo_takes_back_all_that_repeat_has_placed(show: Open) -> None:
+    page = show_game(show, (2, 4))
+    for name in ("field", "any7"):
+        bet_button(page, name).click()
+    roll_once(page)
+    chips = page.locator("#bet-field .my-chip, #bet-any7 .my-chip")
+    expect(chips).to_have_count(0)
+    page.locator("#tool-repeat").click()
+    expect(chips).to_have_count(2)
+    page.locator("#tool-undo").click()
+    expect(chips).to_have_count(0)
+
+
 def test_press_undo_take_down_and_explain_tools_work_on_bets(page: Page) -> None:
     sit(page)
     eight, chip = bet_button(page, "place 8"), bet_button(page, "place 8").locator(".my-chip")
