@@ -242,7 +242,8 @@ def _series() -> Iterator[tuple[str, Series]]:
     for name, in_roll, in_move, seconds in kinds:
         for size in 2, 3, 4:
             yield f"roll-{name}-{size}", Series(size, 38, in_roll)
-        yield f"roll-{name}-3-of-4", Series(4, 38, in_roll, (lid(3),))
+        watcher = distracted(3, "0s", f"{ROLL_MS}ms")  # The shooter must not be the one who leaves.
+        yield f"roll-{name}-3-of-4", Series(4, 38, in_roll, (watcher, lid(3)))
         for size in 3, 4:  # One of two computers moves without a message.
             absence = lid(*range(2, size))
             yield f"move-{name}-{size}", Series(size, seconds, in_move, (absence,), "Continue")
