@@ -1,5 +1,6 @@
 """Where each group of a node-tier run is, as the simulator knows it."""
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -39,14 +40,27 @@ def find_places(tables: ObservedTables, computers: Sequence[Computer]) -> list[P
     """Return the open lobbies, and the tables in use that their players have not left behind."""
     places = [*_lobbies(computers)]
     hosts = [lobby.present[0].index for lobby in places]
+    sizes = Counter(tables.of(each.runtime) for each in computers if each.runtime)
     for table in tables:
         present = [each for each in computers if each.runtime and tables.of(each.runtime) is table]
         has_moved_on = any(
-            host in hosts or tables.latest[host].number > table.number for host in table.visitors
+            host in hosts or _replaces(tables.latest[host], table, sizes) for host in table.visitors
         )
         if present and (_can_play(table, present) or not has_moved_on):
             places.append(Place(table.group, table, present))
     return places
+
+
+def _replaces(other: ObservedTable, table: ObservedTable, sizes: Counter[ObservedTable]) -> bool:
+    """Return True if `other` is newer, and not a smaller branch of the game (PROTOCOL 15.5)."""
+    is_branch = other.game == table.game and not _descends_from(other, table)
+    return other.number > table.number and not (is_branch and 0 < sizes[other] < sizes[table])
+
+
+def _descends_from(table: ObservedTable | None, ancestor: ObservedTable) -> bool:
+    while table is not None and table is not ancestor:
+        table = table.earlier
+    return table is ancestor
 
 
 def _lobbies(computers: Sequence[Computer]) -> Iterator[Place]:
