@@ -126,6 +126,8 @@ async def test_far_end_of_a_line_joins_through_its_neighbor_and_plays(open_room:
             await member.expect("carla wants to join")
             member.type("admit carla")
         await carla.expect("friday: at the table")
+        await carla.expect("You have not approved 2 computers: anna and ben")
+        carla.type("approve")
         await sit(carla, anna)
         for number in (1, 2):
             await roll(number, anna, ben, carla)
