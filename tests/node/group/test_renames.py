@@ -213,5 +213,6 @@ async def test_offer_lists_a_player_who_has_another_name_there_once(tmp_path):
         rename(bob, "Rob")
         bob.join(await ann.host(plan))
         await start(ann, bob)
-        view = await cy.view(lambda view: view.offer and len(view.offer.names) > 1)
+        # Until Cy hears Bob's computer, only Ann can name him, and she knows him as Rob.
+        view = await cy.view(lambda view: view.offer and "Bob" in view.offer.names)
         assert view.offer.names == ("Ann", "Bob")
