@@ -9,11 +9,9 @@ from collections.abc import Iterable
 from netsim.checkers.consent import person_of
 from netsim.checkers.decisions import Decisions, Fact
 from netsim.checkers.invariants import InvariantViolationError
-from netsim.checkers.nicknames import first_name
 from netsim.checkers.screens.compare import Json, require
 from node.game.operations import PlaceBet, PlaceBets
 from node.replica.membership import Member, Membership
-from node.replica.names import TABLE_MARK
 
 
 def has_bet(operations: Iterable[object]) -> bool:
@@ -44,9 +42,8 @@ class Approvals:
 
     def is_approved(self, nickname: str) -> bool | None:
         """Return whether the clicks have approved a computer, or None if they may have."""
-        decisions, person = self._decisions, person_of(nickname)
-        other_name = person + TABLE_MARK if first_name(nickname) == person else person
-        if decisions.holds(Fact.APPROVED, other_name) is not False or person in decisions.withdrawn:
+        decisions = self._decisions
+        if decisions.may_know_in_other_role(nickname) or person_of(nickname) in decisions.withdrawn:
             return None
         return decisions.holds(Fact.APPROVED, nickname)
 

@@ -15,6 +15,7 @@ from msgspec.structs import force_setattr
 from netsim.checkers.consent import person_of
 from netsim.checkers.invariants import InvariantViolationError
 from netsim.checkers.nicknames import first_name
+from node.replica.names import TABLE_MARK
 
 
 class Fact(enum.Enum):
@@ -76,6 +77,12 @@ class Decisions:
         """Return whether a fact must be true, or None if it may be either."""
         return self._about(fact).get(first_name(subject), False)
 
+    def may_know_in_other_role(self, name: str) -> bool:
+        """Return True if the computer may be approved with or without the mark of a table."""
+        person = person_of(name)
+        other_name = person + TABLE_MARK if first_name(name) == person else person
+        return self.holds(Fact.APPROVED, other_name) is not False
+
     def subjects(self, fact: Fact) -> list[str]:
         """Return the subjects for which `fact` must be true, in the order of first mention."""
         return [subject for subject, holds in self._about(fact).items() if holds]
@@ -118,7 +125,8 @@ class Decisions:
         """Check that the node may vote to seat `name` (PROTOCOL 15.3)."""
         if self.holds(Fact.REMOVED, name):
             self.fail(f"votes to admit {name}, whom its player has removed")
-        if needs_click and self.holds(Fact.APPROVED, name) is False:
+        is_unapproved = self.holds(Fact.APPROVED, name) is False
+        if needs_click and is_unapproved and not self.may_know_in_other_role(name):
             self.fail(f"votes to admit {name}, whom its player has not approved")
 
     def check_removal(self, name: str) -> None:
