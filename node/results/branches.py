@@ -50,7 +50,7 @@ class Game:
         own_last = sorted(verified, key=lambda each: (each.source, each.rank))
         self._tables = {each.summary.chain_id: each for each in own_last}
         chosen = self._choose(held, best, choices)
-        self.chosen = chosen = self._best_own_end(chosen, best) if chosen and is_past else chosen
+        self.chosen = chosen = self._best_own(chosen, best) if chosen and is_past else chosen
         self.counted = [chosen] if chosen else []
         if chosen and not _has_whole_game(chosen):
             self.counted = [each for each in best if not _has_whole_game(each)]
@@ -131,16 +131,17 @@ class Game:
                 chosen = each
         return chosen
 
-    def _best_own_end(self, chosen: HeldResult, best: Sequence[HeldResult]) -> HeldResult:
-        """Return a branch that the player has left for `chosen`, if it has had the better end.
+    def _best_own(self, chosen: HeldResult, best: Sequence[HeldResult]) -> HeldResult:
+        """Return a branch that the player has left for `chosen`, if that has the better claim.
 
         The others at `chosen` are asked to count it. Nobody is asked about a table of their own.
         """
-        if chosen.summary.status != Status.ENDED or not self._has_attended(chosen.summary.chain_id):
+        if not self._has_attended(chosen.summary.chain_id):
             return chosen
         for each in sorted(best, key=lambda each: each.rank):
             is_left = each is not chosen and self._has_attended(each.summary.chain_id)
-            if is_left and self._has_overtaken(each, chosen):
+            may_count = chosen.summary.status == Status.ENDED or _was_left_briefly(each, chosen)
+            if is_left and may_count and self._has_overtaken(each, chosen):
                 chosen = each
         return chosen
 
@@ -150,7 +151,7 @@ class Game:
             is_running = opened.summary.status != Status.ENDED
             if is_running or self._disputes(confirmed, opened):
                 return False
-        return self._outranks(opened, confirmed)
+        return not _has_drawn_away(confirmed, opened) and self._outranks(opened, confirmed)
 
     def _outranks(self, one: HeldResult, other: HeldResult) -> bool:
         if _includes(one, other):
@@ -219,11 +220,11 @@ class Game:
 
     def _challenges(self, held: HeldResult, chosen: HeldResult) -> bool:
         """Return True if another table has a claim to count, about which to ask the player."""
-        if _includes(held, chosen):
+        if _includes(held, chosen) or _has_drawn_away(held, chosen):
             return chosen.result.match != Match.FINISHED
         was_left = self._has_attended(held.summary.chain_id) and held.summary.status != Status.ENDED
-        if was_left and held.summary.chain_id in _lineage(chosen):  # Others have stayed there.
-            was_left = self._backers(held, chosen) <= set(chosen.summary.validators)
+        if held.summary.chain_id in _lineage(chosen):  # Others may have stayed there.
+            was_left = _has_drawn_away(chosen, held)
         return not was_left and (self._outranks(held, chosen) or self._disputes(held, chosen))
 
 
@@ -302,6 +303,34 @@ def _has_come_over(held: HeldResult, rival: HeldResult) -> bool:
     joined = {*rival.summary.validators}.difference(rival.summary.founders)
     is_later = rival.summary.time_ms > held.summary.time_ms
     return rival.source == Source.OWN and is_later and joined.issuperset(held.summary.validators)
+
+
+def _is_open_origin(earlier: HeldResult, later: HeldResult) -> bool:
+    """Return True if `later` continues the table of `earlier`, which has not ended."""
+    is_origin = earlier.summary.chain_id in _lineage(later)[:-1]
+    return is_origin and earlier.summary.status != Status.ENDED
+
+
+def _followers(later: HeldResult, earlier: HeldResult) -> set[bytes]:
+    """Return the validators of `earlier` that have got a vote at `later` after its start."""
+    joined = {*later.summary.validators}.difference(later.summary.founders)
+    return joined.intersection(earlier.summary.validators)
+
+
+def _has_drawn_away(later: HeldResult, earlier: HeldResult) -> bool:
+    """Return True if so many have followed from `earlier` to `later` that half of them vote there.
+
+    A peer can invent that, so it never makes a peer's result count without a click.
+    """
+    voters = set(earlier.summary.validators)
+    has_half = 2 * len(voters.intersection(later.summary.validators)) >= len(voters)
+    return has_half and _is_open_origin(earlier, later) and bool(_followers(later, earlier))
+
+
+def _was_left_briefly(earlier: HeldResult, later: HeldResult) -> bool:
+    """Return True if the player has gone on from `earlier`, but no block of `later` shows that."""
+    is_own = earlier.source == Source.OWN
+    return is_own and _is_open_origin(earlier, later) and not _followers(later, earlier)
 
 
 def _lineage(held: HeldResult) -> list[bytes]:

@@ -320,6 +320,37 @@ def test_left_branch_with_the_better_end_counts_once_the_next_game_has_begun(
     assert states(store) == {counted: "played", "AE": "played"}
 
 
+PLAYED_ON = table("ABCD", blocks=50)
+"""`FOUR` after more blocks, which the table of D alone lacks."""
+
+
+@pytest.mark.parametrize(("validators", "counted"), [("D", "ABCD"), ("DA", "D"), ("DB", "D")])
+def test_table_that_played_on_counts_again_after_a_short_visit_to_a_smaller_one(
+    store: ResultStore, validators: str, counted: str
+) -> None:
+    attend(store, PLAYED_ON, at(table("D", FOUR), 3, validators))
+    assert states(store) == {"D": "played"}
+    attend(store, table("AE"))
+    assert states(store) == {counted: "played", "AE": "played"}
+
+
+def test_lone_player_is_asked_before_a_table_that_played_on_counts(store: ResultStore) -> None:
+    attend(store, FOUR, table("A", FOUR), table("AE"))
+    receive(store, PLAYED_ON)
+    assert states(store) == {"A": "played", "ABCD": "waiting", "AE": "played"}
+
+
+@pytest.mark.parametrize(("validators", "state"), [("D", "replaced"), ("DB", "waiting")])
+def test_player_who_has_stayed_behind_can_count_the_table_to_which_half_have_gone(
+    store: ResultStore, validators: str, state: str
+) -> None:
+    attend(store, PLAYED_ON)
+    receive(store, at(table("D", FOUR), 3, validators))
+    assert states(store) == {"ABCD": "played", "D": state}
+    decide_best(store, "D", counts=True)
+    assert states(store)["D"] == ("confirmed" if state == "waiting" else "replaced")
+
+
 def test_open_branch_is_only_as_large_as_its_last_table(store: ResultStore) -> None:
     """B was alone, and was rightly offered the end at C's table. A must be asked about it too."""
     attend(store, FOUR, AB)
@@ -334,8 +365,10 @@ def test_finished_match_is_not_challenged_by_an_abandoned_branch(store: ResultSt
     assert states(store) == {"A": "played", "CD": "replaced"}
 
 
-@pytest.mark.parametrize(("validators", "state"), [("A", "waiting"), ("ABCD", "replaced")])
-def test_player_is_asked_about_a_table_that_played_on_unless_all_have_come_over(
+@pytest.mark.parametrize(
+    ("validators", "state"), [("A", "waiting"), ("AB", "replaced"), ("ABCD", "replaced")]
+)
+def test_player_is_asked_about_a_table_that_played_on_unless_half_vote_at_her_own(
     store: ResultStore, validators: str, state: str
 ) -> None:
     alone, keys = table("A", FOUR), tuple(map(key_of, validators))
