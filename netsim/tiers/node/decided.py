@@ -64,7 +64,6 @@ class DecisionWatch:
         self._table: ObservedTable | None = None
         self._agreements: list[_Agreement] = []  # Any of them may lead to the next table.
         self._since: dict[str, float] = {}
-        self._accepted_games: set[bytes] = set()  # By an offer that named who made the dice.
         self._confirmed_tables: set[str] = set()
         self._epoch_at_click = 0
 
@@ -98,7 +97,8 @@ class DecisionWatch:
         if press.opens_lobby or press.button == "leave-lobby" or may_start:
             decisions.record(Decision(Fact.HOSTING, holds=None))
         if press.counts:
-            self._accepted_games.add(self._party.tables.by_chain[bytes.fromhex(press.counts)].game)
+            game = self._party.tables.by_chain[bytes.fromhex(press.counts)].game
+            self._party.tables.accepted.add((self._computer.index, game))
         if press.button == "confirm-result":
             self._confirmed_tables |= {d.subject for d in press.decides if d.fact is Fact.REJECTED}
         for deleted in (each.subject for each in press.decides if each.fact is Fact.DELETED):
@@ -322,7 +322,7 @@ class DecisionWatch:
         decisions, tables, index = self.decisions, self._party.tables, self._computer.index
         table = tables.by_chain[bytes.fromhex(result.chain)]
         is_own = tables.last_opened.get((index, table.game), table) is table
-        if table.game in self._accepted_games:
+        if (index, table.game) in tables.accepted:
             decisions.allow(Decision(Fact.CONFIRMED, result.id))
         elif not (is_own or result.state in UNCOUNTED or result.chain in self._confirmed_tables):
             decisions.fail(f"counts table {table.number} in place of its own, unasked")

@@ -225,6 +225,8 @@ class ObservedTables:
         self.sizes = SMALL_SIZES if run.scenario.limits.small_screens else Sizes()
         self.last_opened: dict[tuple[int, bytes], ObservedTable] = {}
         """For each host and game, the table at which the host was last."""
+        self.accepted: set[tuple[int, bytes]] = set()
+        """Each host and game for which the player has confirmed another result with an offer."""
         self.latest: dict[int, ObservedTable] = {}
         """For each host, the table at which it was last."""
         self._kept: set[tuple[int, Descriptor]] = set()
@@ -249,12 +251,17 @@ class ObservedTables:
         """Return True if all computers of an open table have left it for another branch.
 
         No block records their return to an earlier table, or their arrival at one that has ended,
-        so only they know of it.
+        so only they know of it. The same holds if the last ones there have accepted another's end.
         """
-        destinations = [self.last_opened[host, table.game] for host in table.visitors]
-        return not table.has_ended and all(
-            other is not table
-            and all(o.chain_id != table.table.chain_id for o in other.table.descriptor.origins)
+        if table.has_ended:
+            return False
+        keys = [(host, table.game) for host in table.visitors]
+        if stayed := {key for key in keys if self.last_opened[key] is table}:
+            has_end = any(other.game == table.game and other.has_ended for other in self)
+            return has_end and stayed <= self.accepted
+        destinations = [self.last_opened[key] for key in keys]
+        return all(
+            all(o.chain_id != table.table.chain_id for o in other.table.descriptor.origins)
             for other in destinations
         )
 
