@@ -21,7 +21,7 @@ from tests.node.app.simulated_apps import Apps, SimulatedApp, apps, roll_once, s
 from tests.node.simulated_commands import Computers, computers, is_live
 
 __all__ = ["apps", "computers"]
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
 SETTLED_SECONDS = 2 * REVISIT_SECONDS
 """By then, a node has asked every computer that is advertised."""
