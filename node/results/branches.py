@@ -134,12 +134,12 @@ class Game:
     def _best_own(self, chosen: HeldResult, best: Sequence[HeldResult]) -> HeldResult:
         """Return a branch that the player has left for `chosen`, if that has the better claim.
 
-        The others at `chosen` are asked to count it. Nobody is asked about a table of their own.
+        The others at `chosen` are asked to count it. Nobody is asked about a result of their own.
         """
         if not self._has_attended(chosen.summary.chain_id):
             return chosen
         for each in sorted(best, key=lambda each: each.rank):
-            is_left = each is not chosen and self._has_attended(each.summary.chain_id)
+            is_left = each is not chosen and each.source == Source.OWN
             may_count = chosen.summary.status == Status.ENDED or _was_left_briefly(each, chosen)
             if is_left and may_count and self._has_overtaken(each, chosen):
                 chosen = each
@@ -329,8 +329,7 @@ def _has_drawn_away(later: HeldResult, earlier: HeldResult) -> bool:
 
 def _was_left_briefly(earlier: HeldResult, later: HeldResult) -> bool:
     """Return True if the player has gone on from `earlier`, but no block of `later` shows that."""
-    is_own = earlier.source == Source.OWN
-    return is_own and _is_open_origin(earlier, later) and not _followers(later, earlier)
+    return _is_open_origin(earlier, later) and not _followers(later, earlier)
 
 
 def _lineage(held: HeldResult) -> list[bytes]:

@@ -320,6 +320,12 @@ def test_left_branch_with_the_better_end_counts_once_the_next_game_has_begun(
     assert states(store) == {counted: "played", "AE": "played"}
 
 
+def test_end_of_a_left_table_that_the_player_has_missed_needs_her_click(store: ResultStore) -> None:
+    attend(store, FOUR, ended(table("A", FOUR)), table("AE"))
+    receive(store, ended(table("ABCD", blocks=50)))
+    assert states(store) == {"A": "played", "ABCD": "waiting", "AE": "played"}
+
+
 PLAYED_ON = table("ABCD", blocks=50)
 """`FOUR` after more blocks, which the table of D alone lacks."""
 
