@@ -275,12 +275,14 @@ class Lobby(msgspec.Struct, frozen=True, kw_only=True, dict=True):
     def has_lost_computer(self) -> bool:
         """True if this node hosts a new table, and a computer of its player's click has left.
 
-        The player may not want to start without it, or has just declined a latecomer.
+        The player may not want to start without it, or has just declined a latecomer. A computer
+        that has come back under another name is not the one that the player saw.
         """
         if self.fixed_host != self.identity:
             return False
-        here = {computer.identity for computer in self.present.all_computers}
-        return any(each.identity not in here for each in self.required_click.screen.all_computers)
+        here = {each.identity: each.member.nickname for each in self.present.all_computers}
+        shown = self.required_click.screen.all_computers
+        return any(here.get(each.identity) != each.member.nickname for each in shown)
 
     @property
     def has_other_terms(self) -> bool:

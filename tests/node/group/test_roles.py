@@ -290,6 +290,19 @@ async def test_table_cannot_become_a_player_beside_its_owners_phone_or_after_sta
             host.use_as_table(is_table=False)
 
 
+async def test_host_must_start_again_if_a_computer_comes_back_under_another_name(
+    tmp_path: Path,
+) -> None:
+    async with party(tmp_path) as group:
+        ann, invite = await open_lobby_or_table(group)
+        await (await visit(group.nursery, invite, "Cy", CY)).ask(invite)
+        lobby = await ann.lobby(lambda lobby: "Cy" in lobby.agreement.computers)
+        await ann.control.call(StartGame(lobby.agreement.shown))
+        await (await visit(group.nursery, invite, "Cyril", CY)).ask(invite)
+        lobby = await ann.lobby(lambda lobby: lobby.players[-1].name == "Cyril")
+        assert (lobby.agreement.computers, lobby.agreement.has_agreed) == (("Ann", "Cyril"), False)
+
+
 # A joiner.
 
 
