@@ -8,7 +8,7 @@ from msgspec.structs import astuple, fields, replace
 
 from consensus.crypto.signing import key_id
 from node.group.roster import Entry, Roster
-from node.replica.names import TABLE_MARK, name_key, validate_name
+from node.replica.names import TABLE_MARK, is_table_name, name_key, validate_name
 from node.results.people import People
 
 _STORED_FIELDS = len(fields(Roster))
@@ -60,7 +60,8 @@ class RosterWithPeople(Roster, frozen=True, kw_only=True):
         if not self.people.has_name(name):
             return key not in self.names
         is_held = not known.guest and key in self._computers
-        return not is_held and self.people.is_own(known.identity, name)
+        is_own_table = is_table_name(name) and self.people.owner_of(name) == known.identity
+        return not is_held and (is_own_table or self.people.is_own(known.identity, name))
 
     @override
     def approve(self, approved: Iterable[Entry]) -> Self:

@@ -265,6 +265,10 @@ class People:
         """Return True if somebody has played under `name`."""
         return name_key(name) in self._owners
 
+    def owner_of(self, name: str) -> bytes:
+        """Return the first key that has played under `name`, or b"" if there is none."""
+        return self._owners.get(name_key(name), b"")
+
     def has_row(self, identity: bytes) -> bool:
         """Return True if this key has a row that it would keep under an unused name."""
         return identity in self._homes or identity in self._first_rows

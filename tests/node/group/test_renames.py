@@ -47,6 +47,16 @@ def test_approval_covers_no_name_of_another(tmp_path, name):
     assert not roster_after(tmp_path).knows(device("Gina", name))
 
 
+def test_approval_covers_a_new_table_name_also_once_a_result_has_it(tmp_path):
+    roster = roster_after(tmp_path, {"Gina>Tina (table)": 0}, {"Hal>Lou (table)": 0})
+    assert roster.knows(device("Gina", "Tina (table)"))
+    assert not roster.knows(device("Gina", "Lou (table)"))
+
+
+def test_result_gives_no_approval_for_the_table_of_another_person(tmp_path):
+    assert not roster_after(tmp_path, {"Gina>Hal (table)": 0}).knows(device("Gina", "Hal (table)"))
+
+
 def test_approval_covers_no_other_key_or_role(tmp_path):
     roster = roster_after(tmp_path, {"Hal>Harry": 1})
     others = device("Gina", "Tina", guest=1), device("Ivy", "Iris"), device("Hal", "Harry")
