@@ -206,7 +206,7 @@ class DecisionWatch:
         """Check that a node does not suggest Continue for a short absence."""
         game, index, now_ms = view.next_game, self._computer.index, self._party.tables.now_ms()
         has_other_cause = game.offer or game.without or game.reason or view.removed_names
-        if has_other_cause or not (game.is_suggested and game.absent):
+        if has_other_cause or game.is_over or not (game.is_suggested and game.absent):
             return
         window = range(now_ms - SHORT_ABSENCE_MS, now_ms - WITHDRAW_MS)
         heard_ms, slots = table.heard_ms[index], view.validator_slots

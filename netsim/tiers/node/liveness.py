@@ -144,7 +144,7 @@ class Recovery:
             is_reopened = own.game == table.game and table.has_ended and not own.has_ended
             if is_near and is_reopened and len(others) > len(players):
                 yield f"split: node {host} plays on in a game that table {table.number} has ended"
-            if table.has_ended or not is_near:
+            if table.has_ended or not is_near or table.group != own.group:
                 continue
             if own.game == table.game and not own.has_ended:
                 yield f"split: tables {own.number} and {table.number} play the same game"

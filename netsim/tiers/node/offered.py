@@ -64,7 +64,8 @@ class OfferWatch:
         if computer.runtime is None or not (view := self._screens[computer.index].view):
             return False
         names = [*view["next_game"]["declined"], *(view.get("offer") or {}).get("names", ())]
-        if view["ended"] and place.table and place.table.has_ended:  # Play again unites them.
+        is_over = view["ended"] or view["next_game"]["is_over"]
+        if is_over and place.table and place.table.has_ended:  # Play again unites them.
             names += view["next_game"]["computers"]
         return any(each.name in map(person_of, names) for each in place.present)
 
