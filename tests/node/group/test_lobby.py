@@ -724,14 +724,21 @@ def test_link_is_no_computer_in_the_lobby_without_such_a_request(name: str, gues
     assert host.agreement.computers == ("Hal",)
 
 
-def test_computer_that_changes_its_name_after_start_is_listed_as_it_was_shown() -> None:
+def test_computer_that_changes_its_name_after_play_again_is_listed_as_it_was_shown() -> None:
+    ann, mal = seated("Ann", "Mal")
+    press(ann, terms=FRESH_TERMS)
+    elsewhere = Presence(Computer(replace(mal.own.member, nickname="Max")))
+    lobby = replace(ann.situation.lobby, peers={mal.identity: elsewhere})
+    assert lobby.updated_click().listed[mal.identity].member.nickname == "Mal"
+
+
+def test_computer_that_changes_its_name_after_start_ends_that_click() -> None:
     mal, host = hosted("Mal", "Hal")
     press(host)
     renamed = Computer(replace(mal.own.member, nickname="Max"))
     request = signed_request(mal.keys, "Max", lobby_id_of(GROUP), 0)
     lie(mal, [host], sender=renamed, requests=(request,))
-    (draft,) = consent_of(host).draft
-    assert {member.nickname for member in draft.members} == {"Hal", "Mal"}
+    assert host.situation.click is None
 
 
 @pytest.mark.parametrize(
