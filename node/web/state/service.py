@@ -29,8 +29,8 @@ class Service(msgspec.Struct, frozen=True):
 def service_status(table: OpenTable) -> ServiceStatus:
     """Return `Service.status`."""
     membership = table.runtime.replica.final.membership
-    if membership.has_ended and not membership.lacks_validators:
-        return "ended"
+    if membership.has_ended:
+        return "cut_off" if membership.lacks_validators else "ended"
     quorum = table.member.quorum  # The view has the same one.
     if table.member.is_live and not quorum.shortfall:
         return "playing"
