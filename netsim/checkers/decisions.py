@@ -78,7 +78,7 @@ class Decisions:
         return self._about(fact).get(first_name(subject), False)
 
     def may_know_in_other_role(self, name: str) -> bool:
-        """Return True if the computer may be approved with or without the mark of a table."""
+        """Return True if the computer may be approved with `TABLE_MARK` added or removed."""
         person = person_of(name)
         other_name = person + TABLE_MARK if first_name(name) == person else person
         return self.holds(Fact.APPROVED, other_name) is not False

@@ -151,7 +151,7 @@ class Game:
             is_running = opened.summary.status != Status.ENDED
             if is_running or self._disputes(confirmed, opened):
                 return False
-        return not _has_drawn_away(confirmed, opened) and self._outranks(opened, confirmed)
+        return not _has_half_moved(confirmed, opened) and self._outranks(opened, confirmed)
 
     def _outranks(self, one: HeldResult, other: HeldResult) -> bool:
         if _includes(one, other):
@@ -220,11 +220,11 @@ class Game:
 
     def _challenges(self, held: HeldResult, chosen: HeldResult) -> bool:
         """Return True if another table has a claim to count, about which to ask the player."""
-        if _includes(held, chosen) or _has_drawn_away(held, chosen):
+        if _includes(held, chosen) or _has_half_moved(held, chosen):
             return chosen.result.match != Match.FINISHED
         was_left = self._has_attended(held.summary.chain_id) and held.summary.status != Status.ENDED
         if held.summary.chain_id in _lineage(chosen):  # Others may have stayed there.
-            was_left = _has_drawn_away(chosen, held)
+            was_left = _has_half_moved(chosen, held)
         return not was_left and (self._outranks(held, chosen) or self._disputes(held, chosen))
 
 
@@ -311,25 +311,26 @@ def _is_open_origin(earlier: HeldResult, later: HeldResult) -> bool:
     return is_origin and earlier.summary.status != Status.ENDED
 
 
-def _followers(later: HeldResult, earlier: HeldResult) -> set[bytes]:
+def _moved_validators(later: HeldResult, earlier: HeldResult) -> set[bytes]:
     """Return the validators of `earlier` that have got a vote at `later` after its start."""
     joined = {*later.summary.validators}.difference(later.summary.founders)
     return joined.intersection(earlier.summary.validators)
 
 
-def _has_drawn_away(later: HeldResult, earlier: HeldResult) -> bool:
-    """Return True if so many have followed from `earlier` to `later` that half of them vote there.
+def _has_half_moved(later: HeldResult, earlier: HeldResult) -> bool:
+    """Return True if at least half of the validators of `earlier` now vote at `later`.
 
-    A peer can invent that, so it never makes a peer's result count without a click.
+    One of them must have joined `later` after its start. A peer can invent validators, so this
+    never makes a peer's result count without a click.
     """
     voters = set(earlier.summary.validators)
     has_half = 2 * len(voters.intersection(later.summary.validators)) >= len(voters)
-    return has_half and _is_open_origin(earlier, later) and bool(_followers(later, earlier))
+    return has_half and _is_open_origin(earlier, later) and bool(_moved_validators(later, earlier))
 
 
 def _was_left_briefly(earlier: HeldResult, later: HeldResult) -> bool:
-    """Return True if the player has gone on from `earlier`, but no block of `later` shows that."""
-    return _is_open_origin(earlier, later) and not _followers(later, earlier)
+    """Return True if `later` continues the open `earlier`, and has gained none of its voters."""
+    return _is_open_origin(earlier, later) and not _moved_validators(later, earlier)
 
 
 def _lineage(held: HeldResult) -> list[bytes]:

@@ -226,7 +226,7 @@ class ObservedTables:
         self.last_opened: dict[tuple[int, bytes], ObservedTable] = {}
         """For each host and game, the table at which the host was last."""
         self.accepted: set[tuple[int, bytes]] = set()
-        """Each host and game for which the player has confirmed another result with an offer."""
+        """Each host and game for which the player has confirmed a result by taking an offer."""
         self.latest: dict[int, ObservedTable] = {}
         """For each host, the table at which it was last."""
         self._kept: set[tuple[int, Descriptor]] = set()
@@ -251,7 +251,8 @@ class ObservedTables:
         """Return True if all computers of an open table have left it for another branch.
 
         No block records their return to an earlier table, or their arrival at one that has ended,
-        so only they know of it. The same holds if the last ones there have accepted another's end.
+        so only they know of it. A table is also given up if another table of its game has ended,
+        and all who stayed have confirmed another result.
         """
         if table.has_ended:
             return False
