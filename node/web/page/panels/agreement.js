@@ -63,17 +63,24 @@ export function agreementControls(agreement, place) {
   const { choices, send, cancel, awaiting, absent = [], listed = [] } = place;
   const { shown, has_agreed: hasAgreed, must_confirm: mustConfirm } = agreement;
   const { without = [], disputed = [], waiting_for: awaited = [] } = awaiting ? {} : agreement;
-  /** @param {string} label @param {() => unknown} action */
-  const button = (label, action) => h("button.secondary", { onclick: singleClick(action) }, label);
+  /**
+   * A button's key includes its label, so that a tap in progress never agrees to something else.
+   *
+   * @param {string} label
+   * @param {() => unknown} action
+   */
+  const button = (label, action, key = label) =>
+    h("button.secondary", { "data-key": key, onclick: singleClick(action) }, label);
   /** @param {Choice} choice */
   const agree = (choice, index = 0) => {
     const { prefix, fields, hidesCaption } = choice;
     const names = formatList(hasAgreed ? without : [...absent, ...without]);
     const text = names ? t(`${prefix}.without`, { names }) : t(`${prefix}.label`);
     const click = () => send({ ...fields, shown, without });
-    if (index || place.isSecondary) return button(text, click);
+    const key = `${index} ${text}`; // Two choices can have the same label.
+    if (index || place.isSecondary) return button(text, click, key);
     const caption = !hidesCaption && t(`${prefix}.caption`);
-    return primaryButton([text, caption], { onclick: singleClick(click) });
+    return primaryButton([text, caption], { "data-key": key, onclick: singleClick(click) });
   };
   /** @param {string[]} names */
   const leaveOut = (names) =>

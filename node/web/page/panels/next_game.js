@@ -197,22 +197,23 @@ function controls(choices) {
  * Return the Play again control for the results of the current game, or null if there is none.
  */
 export function playAgain() {
+  /** @param {...Child} content */
+  const panel = (...content) => h("div.play-again", { "data-key": "again" }, content);
   if (game.isInOtherTab) {
     const button = primaryButton(captioned("table.step.playHere"), { onclick: playHere });
-    return h("div.play-again", statusLine(t("table.status.otherTab.title")), button);
+    return panel(statusLine(t("table.status.otherTab.title")), button);
   }
   if (!isConnectedMember() || !game.view.ended) return null;
   const why = reasonLine(game.view.next_game.reason);
   const start = game.view.next_game.phone_start;
   if (!isOwner && start?.id) {
     const button = !hasTapped(start) && tapButton(start, [t("panels.phoneStart.again")]);
-    return h("div.play-again", againStatus(), button);
+    return panel(againStatus(), button);
   }
-  if (!isOwner)
-    return h("div.play-again", why, proposal() || statusLine(t("panels.next.forGuests")));
+  if (!isOwner) return panel(why, proposal() || statusLine(t("panels.next.forGuests")));
   const choices = [PLAY_AGAIN];
   if (!game.view.match) choices.push({ prefix: "panels.next.keepStacks" });
-  return h("div.play-again", why, againStatus(), controls(choices));
+  return panel(why, againStatus(), controls(choices));
 }
 
 /** Return the line about the phones' taps on Again, if those can start the next match. */

@@ -59,7 +59,8 @@ export const countdown = (start) =>
  * @param {PhoneStart} start
  * @param {Child[]} texts
  */
-export const tapButton = ({ id }, texts) => primaryButton(texts, { onclick: () => tap(id) });
+export const tapButton = ({ id }, texts) =>
+  primaryButton(texts, { "data-key": "tap", onclick: () => tap(id) });
 
 /** Return the owner's switch. @param {PhoneStart} start */
 export const phoneStartSwitch = ({ id, is_automatic: isAutomatic }) =>

@@ -19,13 +19,13 @@ export class VNode {
   /** @param {string} tag @param {Properties} properties @param {Drawn[]} children */
   constructor(tag, properties, children) {
     this.tag = tag;
-    this.id = properties.id;
+    this.key = properties.id ?? properties["data-key"];
     this.properties = properties;
     this.children = children;
   }
 }
 
-/** @typedef {VNode | (string & {tag?: undefined, id?: undefined})} Drawn An element or a text. */
+/** @typedef {VNode | (string & {tag?: undefined, key?: undefined})} Drawn An element or a text. */
 
 /**
  * Anything but a `VNode` becomes text, so that JSON from a server cannot pose as an element.
@@ -100,7 +100,9 @@ const isUntranslatable = (text) =>
 
 /**
  * Update an element's children. Existing nodes are reused, so that a button is not replaced during
- * a tap. The diff uses the previous virtual nodes because reading the DOM is much slower.
+ * a tap. An element with an `id` or a `data-key`, which no sibling may share, is also reused when
+ * siblings before it come or go. The diff uses the previous virtual nodes because reading the DOM
+ * is much slower.
  *
  * A browser's translation or an extension may replace, wrap, move or add nodes at any time, so no
  * node is found by its position. Their changes stay until the element's own content changes.
@@ -117,8 +119,11 @@ function patchChildren(element, next) {
   const [previous, oldNodes] = rendered.get(element) ?? [[], []];
   let isStale = !rendered.has(element) || next.length !== previous.length;
   const nodes = next.map((child, index) => {
-    const [old, node] = [previous[index], oldNodes[index]];
-    if (old === undefined || child.tag !== old.tag || child.id !== old.id) {
+    const hasMoved = child.key !== undefined && child.key !== previous[index]?.key;
+    const oldIndex = hasMoved ? previous.findIndex(({ key }) => key === child.key) : index;
+    const [old, node] = [previous[oldIndex], oldNodes[oldIndex]];
+    isStale ||= hasMoved;
+    if (old === undefined || child.tag !== old.tag || child.key !== old.key) {
       isStale = true;
       return createNode(child);
     }
@@ -162,7 +167,7 @@ function createNode(child) {
   return element;
 }
 
-/** @param {Element} element @param {Omit<VNode, "tag" | "id">} previous @param {VNode} next */
+/** @param {Element} element @param {Omit<VNode, "tag" | "key">} previous @param {VNode} next */
 function patchElement(element, previous, next) {
   patchProperties(element, previous.properties, next.properties);
   // An element that is declared empty may be filled by a `patch` of its own.

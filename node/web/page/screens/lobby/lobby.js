@@ -127,7 +127,7 @@ function renderLobby(lobby, { progress, bluetooth_notice: bluetoothNotice }) {
         starter && h("p.awaiting", { role: "status" }, t("lobby.starter", { name: starter })),
         countdown(lobby.phone_start),
         progress && h("p.awaiting", { role: "status" }, nodeText(progress)),
-        !progress && h("div.choices wrapping", startControls(lobby)),
+        !progress && h("div.choices wrapping", { "data-key": "start" }, startControls(lobby)),
       ),
     ),
   );

@@ -159,6 +159,7 @@ export function render() {
     hasControls &&
       h(
         "footer.wood",
+        { "data-key": "controls" },
         app.practice && h("p.unsaved", t("results.notSaved")),
         isTableScreen ? optionsButton(() => options(report)) : options(report),
         playAgain(),

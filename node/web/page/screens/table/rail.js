@@ -175,6 +175,7 @@ export function drawRail() {
     !(isBroke || isMatch) && stackAndTools(isBlocked),
     h(
       "div.actions",
+      { "data-key": "actions" },
       game.isSeated && !isBroke && betsButton(),
       secondaryStep && stepButton("secondary", secondaryStep, "", stepTexts(secondaryStep)[0]),
       stepButton("primary", step, style, h("strong", label), caption && h("span", hint), ring),
