@@ -14,6 +14,7 @@ from netsim.tiers.node.computer import Computer
 from netsim.tiers.node.party import Party
 from netsim.tiers.node.places import Place
 from netsim.tiers.node.screens import OwnerScreen
+from node.texts import Text
 
 OFFER_MS_MAX = 60_000
 """The time within which a screen must offer the group's only lobby or table."""
@@ -55,12 +56,28 @@ class OfferWatch:
         counts = Counter(place.group for place in places)
         for place in (each for each in places if counts[each.group] == 1):
             for computer in party.expected_computers:
-                if computer not in place.present and party.belongs_at(computer, place):
+                is_absent = computer not in place.present and party.belongs_at(computer, place)
+                if is_absent and not self._is_smaller_finish(computer, place):
                     yield computer, place
+
+    def _is_smaller_finish(self, computer: Computer, place: Place) -> bool:
+        """Return True if fewer computers have finished the game without a block of `computer`.
+
+        Such a table is not offered (PROTOCOL 15.5). Absent founders count for the earlier table.
+        """
+        if computer.runtime is None or place.table is None or not place.table.has_ended:
+            return False
+        own, height = self._party.tables.of(computer.runtime), computer.runtime.replica.final.height
+        origins = place.table.table.descriptor.origins
+        lacks_block = any(o.chain_id == own.table.chain_id and o.height < height for o in origins)
+        stayers = sum(own.hosts[slot] not in place.table.visitors for slot in own.founders)
+        return lacks_block and len(place.present) < stayers
 
     def _is_offered(self, computer: Computer, place: Place) -> bool:
         if computer.screen is not None and computer.screen.stage != "table":
-            return home.leads_to(computer.screen, place)
+            has_ended = place.table is not None and place.table.has_ended
+            is_waiting = has_ended and computer.screen.progress == Text("progress_next_game")
+            return is_waiting or home.leads_to(computer.screen, place)
         if computer.runtime is None or not (view := self._screens[computer.index].view):
             return False
         names = [*view["next_game"]["declined"], *(view.get("offer") or {}).get("names", ())]
