@@ -242,6 +242,8 @@ class Driver:
             known = (each for key, each in group.peers.presences().items() if group.knows(key))
             group.notices.warn_about("missing game", missing_next_game(known))
         self._role.show(now)
+        if self.next_table is not None:  # A peer would take them for answers of the next table.
+            answers = {}
         self._sender.send(now, answers, copied)
         group.copy_warnings.update(
             copied, group.known_name, now.inviter, has_met_copy=self.has_met_copy

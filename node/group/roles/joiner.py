@@ -114,6 +114,7 @@ class Joiner:
         self.own, self._group, self._invite, self._show = own, group, invite, show
         self._host: Presence | None = None  # The latest, even if its link has closed.
         self._shown_terms: Terms | None = None  # Those of the last lobby.
+        self._awaits_game_after: bytes | None = None  # A finished table that it cannot enter.
         self.elsewhere = Elsewhere(group, self._is_better)
         self._leaves_for = Watched[Invite | None](None)
         group.enter(self, internet, internet)
@@ -159,6 +160,8 @@ class Joiner:
         peer, host = heard
         if host.hosted:
             self._show(self._view(now, host.hosted[0], peer.link), now.facts.rules_progress)
+        elif host.chain_id == self._awaits_game_after:
+            self._show(None, Text("progress_next_game"))
         else:
             self._show(None, now.facts.rules_progress or _waiting_text(host))
 
@@ -397,7 +400,8 @@ class Joiner:
         driver = self.driver
         while driver.next_table is None:
             changed = driver.stepped.changed
-            if admission := driver.seat_request.admission_by(self._invite.host):
+            admission = driver.seat_request.admission_by(self._invite.host)
+            if admission and admission.chain_id != self._awaits_game_after:
                 await self._take_seat(admission)
             await changed.wait()
 
@@ -420,7 +424,10 @@ class Joiner:
             self._adopt_relays(last.table)
             self._return_to(last.table)
         elif is_over or self._is_closed_to_me(descriptor):
-            raise OperatorError(Text("link_to_left_table"))
+            if not admission.is_finished:
+                raise OperatorError(Text("link_to_left_table"))
+            self._awaits_game_after = admission.chain_id
+            self._group.wake()
         elif self._shown_terms and not has_rules(descriptor, self._shown_terms):
             raise OperatorError(Text("started_with_other_rules"))
         elif checked := await self.driver.seat_request.check(admission):

@@ -24,7 +24,7 @@ from node.group.next_table.states import Signed
 from node.group.presence import Presence, Terms
 from node.group.roster import Entry
 from node.group.signature_store import SignatureStore
-from node.lifecycle.node import AtTable, Hosting, NodeOptions
+from node.lifecycle.node import AtHome, AtTable, Hosting, NodeOptions
 from node.network import backoff
 from node.replica.genesis import chain_id_of
 from node.replica.membership import EndGame, SetLocked, SetVote
@@ -33,6 +33,7 @@ from node.results.stored_games import delete_files, find_group
 from node.results.summary import Match, Status
 from node.storage.keystore import Keys
 from node.storage.watermark import WATERMARK_FILE
+from node.texts import Text
 from node.views.table import TableView
 from tests.node.group.absences import (
     PASS_BET,
@@ -60,6 +61,8 @@ from tests.node.group.groups import (
 from tests.node.nodes import until
 
 pytestmark = pytest.mark.slow
+
+WAITING = Text("progress_next_game")
 
 
 @pytest.fixture(autouse=True)
@@ -540,6 +543,23 @@ async def test_majority_is_only_told_and_a_finished_game_never_reopens(
         assert (await together(*players)).chain == larger
         assert counted_tables(anna) == [larger]
         await until(lambda: not any(map(is_told_of_split, players)))
+
+
+async def test_player_who_deleted_another_finish_waits_for_the_next_game(tmp_path: Path) -> None:
+    async with party(tmp_path) as group:
+        anna, ben = await group.table("Anna", "Ben")
+        await split([anna], [ben], finishes=True)
+        await anna.go_home()
+        ended = await end_game(ben)
+        for chain_id in anna.data_dir.table_ids():
+            delete_files(anna.data_dir, chain_id)
+        anna.join(await ben.link())
+        stage = await anna.node.stage.wait_for(
+            lambda stage: isinstance(stage, AtHome) or getattr(stage, "progress", "") == WAITING
+        )
+        assert not isinstance(stage, AtHome), stage.error
+        await ben.control.call(NextGame(action="new"))
+        await together(anna, ben, after=ended)
 
 
 async def test_joining_a_next_game_does_not_confirm_the_weaker_of_two_branches(
