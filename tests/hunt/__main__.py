@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 from random import Random
+from tempfile import TemporaryDirectory
 
 import click
 import msgspec
@@ -36,6 +37,13 @@ CONCLUSIVE_SEEDS_MIN = 20
 MODULE = (sys.executable, "-P", "-m")
 
 
+def _run_pytest(*options: str) -> subprocess.CompletedProcess[str]:
+    # Two processes that clean up pytest's shared directory at once can fail each other.
+    with TemporaryDirectory(prefix="hunt-", ignore_cleanup_errors=True) as directory:
+        command = *MODULE, "pytest", "-q", f"--basetemp={directory}", *options
+        return subprocess.run(command, stdout=subprocess.PIPE, encoding="utf-8", check=False)
+
+
 def hunt_tests(deadline: float, options: Sequence[str] = ("-m", "seeded")) -> bool:
     """Run the tests that `options` select with new seeds until `deadline`. True if all pass."""
 
@@ -43,8 +51,7 @@ def hunt_tests(deadline: float, options: Sequence[str] = ("-m", "seeded")) -> bo
         while True:
             seed = Random().randrange(SEEDS)
             plugin = "-p", "tests.hunt.plugin", f"--deadline={deadline}"
-            command = *MODULE, "pytest", "-q", *plugin, f"--seed={seed}", *options
-            run = subprocess.run(command, stdout=subprocess.PIPE, encoding="utf-8", check=False)
+            run = _run_pytest(*plugin, f"--seed={seed}", *options)
             if run.returncode:
                 click.echo(f"tests with seed {seed}: FAILED\n{run.stdout}")
                 return False

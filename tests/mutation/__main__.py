@@ -54,7 +54,12 @@ def _run_workers(tests: Sequence[str], jobs: int, options: dict[str, object]) ->
         file.write_text(json.dumps(options), "utf-8")
         environment = {**os.environ, "MUTANTS": str(file)}
         workers = [
-            subprocess.Popen([*PYTEST, *tests[index::jobs]], cwd=ROOT, env=environment)
+            # Workers that clean up pytest's shared directory at once can fail each other.
+            subprocess.Popen(
+                [*PYTEST, f"--basetemp={directory}/{index}", *tests[index::jobs]],
+                cwd=ROOT,
+                env=environment,
+            )
             for index in range(min(jobs, len(tests)))
         ]
         return {worker.wait() for worker in workers}
