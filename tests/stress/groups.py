@@ -400,7 +400,7 @@ class GroupRun:
                 named = [
                     name for name in HOSTILE if name in agreement.waiting_for + agreement.disputed
                 ]
-                if self._is_left_behind(node):
+                if self._is_left_behind(node) or self._is_offered_own_table(node):
                     node.press_continue()
                 elif agreement.must_confirm or not agreement.has_agreed or named:
                     node.press(without=() if node.host and node.identity != host else named)
@@ -422,6 +422,20 @@ class GroupRun:
         """Return True if `node` is offered a game that began with no room for it."""
         offer = next(iter(node.situation.offers.open), None)
         return offer is not None and self._began_full_without(offer.chain_id, node)
+
+    def _is_offered_own_table(self, node: GroupNode) -> bool:
+        """Return True if `node` is offered a table with a founder that it has since left out.
+
+        A later click takes back no signature, so the others can still found the signed table.
+        """
+        offer, click = next(iter(node.situation.offers.open), None), node.situation.click
+        if offer is None or click is None or offer.chain_id not in self._cluster.tables:
+            return False
+        founders = {
+            m.identity for m in self._cluster.tables[offer.chain_id].table.descriptor.members
+        }
+        listed = {computer.identity for computer in click.screen.computers}
+        return node.identity in founders and not founders <= listed
 
     def _began_full_without(self, chain_id: bytes, node: GroupNode) -> bool:
         """Return True if the first table of this table's game was full, and lacked `node`."""

@@ -241,6 +241,12 @@ def test_latecomer_joins_after_the_founders_continue_without_an_absent_one() -> 
 
 
 @pytest.mark.slow
+def test_founder_is_offered_a_table_that_others_found_with_its_earlier_signature() -> None:
+    """In this run, Dan signs a draft, and then confirms a list without Mal."""
+    GroupRun(1799566390).run()
+
+
+@pytest.mark.slow
 def test_command_names_a_failing_seed_and_repeats_it() -> None:
     [bug] = [bug for bug in GROUP_BUGS if bug.name == "staller-unnamed"]
     with planted(bug):
