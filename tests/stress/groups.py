@@ -431,11 +431,10 @@ class GroupRun:
         offer, click = next(iter(node.situation.offers.open), None), node.situation.click
         if offer is None or click is None or offer.chain_id not in self._cluster.tables:
             return False
-        founders = {
-            m.identity for m in self._cluster.tables[offer.chain_id].table.descriptor.members
-        }
-        listed = {computer.identity for computer in click.screen.computers}
-        return node.identity in founders and not founders <= listed
+        founders = self._cluster.tables[offer.chain_id].table.descriptor.members
+        listed = [computer.identity for computer in click.screen.computers]
+        has_left_out = any(member.identity not in listed for member in founders)
+        return has_left_out and node.own.member in founders
 
     def _began_full_without(self, chain_id: bytes, node: GroupNode) -> bool:
         """Return True if the first table of this table's game was full, and lacked `node`."""
