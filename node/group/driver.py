@@ -242,7 +242,8 @@ class Driver:
             known = (each for key, each in group.peers.presences().items() if group.knows(key))
             group.notices.warn_about("missing game", missing_next_game(known))
         self._role.show(now)
-        if self.next_table is not None:  # A peer would take them for answers of the next table.
+        if self.next_table is not None:
+            # The presence now names the next table, at which these answers admit nobody.
             answers = {}
         self._sender.send(now, answers, copied)
         group.copy_warnings.update(

@@ -241,7 +241,7 @@ def test_latecomer_joins_after_the_founders_continue_without_an_absent_one() -> 
 
 
 @pytest.mark.slow
-def test_founder_is_offered_a_table_that_others_found_with_its_earlier_signature() -> None:
+def test_player_is_offered_a_table_founded_with_its_earlier_signature() -> None:
     """In this run, Dan signs a draft, and then confirms a list without Mal."""
     GroupRun(1799566390).run()
 

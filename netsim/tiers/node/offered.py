@@ -57,13 +57,14 @@ class OfferWatch:
         for place in (each for each in places if counts[each.group] == 1):
             for computer in party.expected_computers:
                 is_absent = computer not in place.present and party.belongs_at(computer, place)
-                if is_absent and not self._is_smaller_finish(computer, place):
+                if is_absent and not self._is_smaller_finished_branch(computer, place):
                     yield computer, place
 
-    def _is_smaller_finish(self, computer: Computer, place: Place) -> bool:
-        """Return True if fewer computers have finished the game without a block of `computer`.
+    def _is_smaller_finished_branch(self, computer: Computer, place: Place) -> bool:
+        """Return True if `place` is a smaller, finished branch that lacks a block of `computer`.
 
-        Such a table is not offered (PROTOCOL 15.5). Absent founders count for the earlier table.
+        Such a table is not offered (PROTOCOL 15.5). The size of the computer's own table is the
+        number of its founders that have never been at `place`, even if they are absent.
         """
         if computer.runtime is None or place.table is None or not place.table.has_ended:
             return False

@@ -545,7 +545,7 @@ async def test_majority_is_only_told_and_a_finished_game_never_reopens(
         await until(lambda: not any(map(is_told_of_split, players)))
 
 
-async def test_player_who_deleted_another_finish_waits_for_the_next_game(tmp_path: Path) -> None:
+async def test_player_who_deleted_her_own_branch_waits_for_the_next_game(tmp_path: Path) -> None:
     async with party(tmp_path) as group:
         anna, ben = await group.table("Anna", "Ben")
         await split([anna], [ben], finishes=True)
