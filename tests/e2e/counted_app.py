@@ -21,19 +21,31 @@ from node.recording import ring_buffer
 from transport.broker import rendezvous
 
 
+def _has_extra_opener(task: trio.lowlevel.Task) -> bool:
+    """Return True if `task` runs a link's channel, and the peer's dialer did not open the link."""
+    if not task.name.endswith(".Channel.run"):
+        return False
+    return not task.parent_nursery.parent_task.name.endswith(".Mesh._keep_linked")
+
+
 class Probe(trio.abc.Instrument):
-    """Counts the live trio tasks, and all mDNS searches and advertisements so far."""
+    """Counts the live trio tasks, and all mDNS searches and advertisements so far.
+
+    A link runs in the task that opened it. That is the peer's permanent dialer, or an extra task
+    if the peer called or a search of the LAN found it. The extra task is not counted while its link
+    is open, so that the count does not depend on who won. The link's own tasks are always counted.
+    """
 
     def __init__(self) -> None:
         self._tasks = self._mdns_starts = 0
 
     @override
     def task_spawned(self, task: trio.lowlevel.Task) -> None:
-        self._tasks += 1
+        self._tasks += 1 - _has_extra_opener(task)
 
     @override
     def task_exited(self, task: trio.lowlevel.Task) -> None:
-        self._tasks -= 1
+        self._tasks -= 1 - _has_extra_opener(task)
 
     def open_zeroconf_on_loopback(self) -> zeroconf.Zeroconf:
         self._mdns_starts += 1
