@@ -65,6 +65,7 @@ class DecisionWatch:
         self._agreements: list[_Agreement] = []  # Any of them may lead to the next table.
         self._since: dict[str, float] = {}
         self._confirmed_tables: set[str] = set()
+        self._shown_games: set[bytes] = set()
         self._epoch_at_click = 0
 
     def _lasts(self, condition: str, *, holds: bool) -> bool:
@@ -246,6 +247,7 @@ class DecisionWatch:
     def _see_new_table(self, table: ObservedTable) -> None:
         """Founding a table approves those on the screen, and bars the removed (PROTOCOL 15.4)."""
         agreements, self._agreements, self._table = self._agreements, [], table
+        self._shown_games.add(table.game)
         hosts, decisions = self._party.tables.hosts, self.decisions
         founders = [hosts.numbers[each.identity] for each in table.table.descriptor.members]
         first = table.table.descriptor.members[0]
@@ -321,7 +323,9 @@ class DecisionWatch:
     def _check_result(self, result: ResultView) -> None:
         decisions, tables, index = self.decisions, self._party.tables, self._computer.index
         table = tables.by_chain[bytes.fromhex(result.chain)]
-        is_own = tables.last_opened.get((index, table.game), table) is table
+        # A crash can undo the opening of a table, but only before its first screen.
+        has_attended = table.game in self._shown_games
+        is_own = not has_attended or tables.last_opened[index, table.game] is table
         if (index, table.game) in tables.accepted:
             decisions.allow(Decision(Fact.CONFIRMED, result.id))
         elif not (is_own or result.state in UNCOUNTED or result.chain in self._confirmed_tables):
