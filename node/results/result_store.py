@@ -254,12 +254,12 @@ class ResultStore:
             if len(self._stacks) >= STACKS_CACHED:
                 self._stacks.clear()
             ignored = result.summary.game if (result := self.get(before)) else before
-            summaries = (h.summary for h in self._counts(group) if h.summary.game != ignored)
+            counted = (held for held in self._counts(group) if held.summary.game != ignored)
             people = self.people(group)
             self._stacks[key] = people.stacks(
-                (each.identity, people.name_of(each.identity, each.name, summary.game), each.stack)
-                for summary in summaries
-                for each in summary.players
+                (each.identity, people.name_of(each.identity, each.name, held.summary.game), stack)
+                for held in counted
+                for each, stack in held.result.seat_stacks()
             )
         return self._stacks[key]
 

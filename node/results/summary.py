@@ -175,6 +175,22 @@ class Result(Record, frozen=True):
     follows: Follows = ()
     restored: Annotated[tuple[Uint, ...], msgspec.Meta(max_length=ENTRIES_MAX)] = ()
 
+    def seat_stacks(self) -> list[tuple[PlayerResult, int]]:
+        """Return each member with the closing stack of their seat.
+
+        The summary closes the old key of a restored seat at the moment of the restore. The seat
+        has played on under its last key.
+        """
+        players, restored = self.summary.players, {*self.restored}
+        stacks = [player.stack for player in players]
+        later_stacks: dict[str, int] = {}
+        for slot in reversed(range(len(players) if restored else 0)):
+            key = name_key(players[slot].name)
+            stacks[slot] = later_stacks.pop(key, stacks[slot])
+            if slot in restored:
+                later_stacks[key] = stacks[slot]
+        return [*zip(players, stacks, strict=True)]
+
 
 def summary_id(summary: Summary) -> Digest:
     """Return the hash by which a player confirms or rejects exactly this summary."""

@@ -8,7 +8,7 @@ from node.group.presence import Terms
 from node.replica.genesis import Descriptor
 from node.results.people import People
 from node.results.standings import progress
-from node.results.summary import PlayerResult, Summary, summarize
+from node.results.summary import Result, result_at
 from node.runtime.runtime import ProtocolRuntime
 
 
@@ -18,7 +18,7 @@ class ClosingStacks:
     def __init__(self, group: OpenGroup, runtime: ProtocolRuntime) -> None:
         """`runtime` runs the table."""
         self._group, self._runtime, self._chain_id = group, runtime, runtime.table.chain_id
-        self._summary: Summary | None = None
+        self._own: Result | None = None
         self._opening: tuple[People, dict[str, int]] | None = None
 
     def counts_as(self, identity: bytes, name: str) -> str:
@@ -38,13 +38,15 @@ class ClosingStacks:
 
     def after(self, terms: Terms) -> Closing:
         """Return what a new game with `terms` takes over, if this one goes no further."""
-        players, descriptor = self._players(), self._runtime.table.descriptor
+        result, descriptor = self._result(), self._runtime.table.descriptor
+        players = result.summary.players
         known = self._group.results.people(self._group.id)
         rows = {  # Founding the next table recognizes its computers.
             p.identity: self.counts_as(p.identity, p.name) if p.guest else p.name for p in players
         }
         names = known.stack_names(rows.items())
-        stacks = known.stacks((p.identity, names[p.identity], p.stack) for p in players)
+        seats = result.seat_stacks()
+        stacks = known.stacks((p.identity, names[p.identity], stack) for p, stack in seats)
         is_server = self._group.player.unattended is not None  # It names no earlier visitor.
         people = () if is_server else people_after(descriptor, players)
         return Closing(self._before_this_table(terms) | stacks, people)
@@ -60,19 +62,19 @@ class ClosingStacks:
             stacks = dict.fromkeys(stacks, decode_params(terms.params).buy_in)
         return stacks
 
-    def _players(self) -> tuple[PlayerResult, ...]:
-        """Return each player's result at this table, as of the latest block that this node knows.
+    def _result(self) -> Result:
+        """Return the result of this table, as of the latest block that this node knows.
 
         That is this node's newest final block, unless the node has verified a peer's result for a
         later block, or the player has confirmed another table of this game.
         """
         runtime = self._runtime
-        if self._summary is None or self._summary.height != runtime.replica.final.height:
-            self._summary = summarize(runtime.table.descriptor, runtime.replica.final)
+        if self._own is None or self._own.summary.height != runtime.replica.final.height:
+            self._own = result_at(runtime.table.descriptor, runtime.replica.final)
         game = self._group.results.game_at(self._chain_id)
-        summary, held = self._summary, game.chosen if game else None
+        held = game.chosen if game else None
         if held is not None and held.summary.chain_id != self._chain_id:
-            return held.summary.players
+            return held.result
         if held is not None and held.is_verified:
-            summary = max(held.summary, summary, key=progress)
-        return summary.players
+            return max(held.result, self._own, key=lambda result: progress(result.summary))
+        return self._own

@@ -159,6 +159,20 @@ def test_key_whose_seat_was_restored_takes_nothing_to_a_new_name(store):
     assert (stack(store, GINA, "Thief"), stack(store, PHONE, "Tina")) == (None, 1_000)
 
 
+@pytest.mark.parametrize("recognized_for", ["this game", "later games", "none"])
+@pytest.mark.parametrize("devices", [["Gina/phone"], ["Gina/tablet", "Gina/phone"]])
+def test_restored_seat_closes_with_the_stack_of_its_last_key(store, recognized_for, devices):
+    restored = game(11, {"Gina": 10, **dict.fromkeys(devices, 5), "Gina/phone": -20})
+    ben, cy, *old, new = restored.summary.players
+    restored = with_players(restored, [ben, cy, *(replace(p, removed=1) for p in old), new])
+    store.add(replace(restored, restored=tuple(range(3, 3 + len(devices)))), Source.OWN)
+    if recognized_for != "none":
+        table = restored.summary.chain_id if recognized_for == "this game" else b""
+        store.recognize(GROUP, [(PHONE, "Gina")], 11_500, table)
+    counts_as = store.people(GROUP).name_of(PHONE, "Gina")
+    assert (stack(store, PHONE, counts_as), stack(store, GINA, "Gina")) == (980, 980)
+
+
 def test_computer_as_the_table_neither_renames_its_row_nor_gets_its_stack(store):
     hosting = game(11, {"Gina>Gina (table)": 0})
     *others, table = hosting.summary.players
