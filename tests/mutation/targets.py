@@ -79,6 +79,7 @@ AREAS = {
         },
         (
             "tests/node/replica/test_execution.py",
+            "tests/node/replica/test_restored_seats.py",
             "tests/node/replica/test_mempool.py",
             "tests/node/replica/test_block_space.py",
             "tests/node/replica/test_membership.py",
@@ -128,6 +129,7 @@ AREAS = {
             "tests/node/replica/test_names.py",
             "tests/node/replica/test_execution.py",
             "tests/node/replica/test_epoch_change.py",
+            "tests/node/replica/test_restored_seats.py",
         ),
     ),
     "results": Area(
@@ -150,6 +152,7 @@ AREAS = {
             "tests/node/results/test_served_games.py",
             "tests/node/results/test_score.py",
             "tests/node/results/test_result_exchange.py",
+            "tests/node/group/test_missing_games.py",
         ),
     ),
     "admission": Area(
@@ -205,6 +208,10 @@ AREAS = {
             "tests/node/group/test_next_table.py",
             "tests/node/group/test_seats_at_nodes.py",
             "tests/node/group/test_roster.py",
+            "tests/node/group/test_branch_rules.py",
+            "tests/node/group/test_missing_games.py",
+            "tests/e2e/older_rules_cases.py",
+            "tests/node/group/test_renames.py",
             "tests/node/group/test_unapproved.py",
             "tests/node/group/test_peers.py",
             "tests/node/group/test_cluster.py",
@@ -222,6 +229,7 @@ AREAS = {
             "tests/node/group/test_next_game.py",
             "tests/node/group/test_rejoining.py",
             "tests/node/group/test_returning.py",
+            "tests/node/group/test_following.py",
             "tests/node/web/test_public_address.py",
             "tests/node/web/test_guest_server.py",
         ),
@@ -267,6 +275,8 @@ AREAS = {
             "tests/node/group/test_lobby_of_a_move.py",
             "tests/node/group/test_next_table.py",
             "tests/node/replica/test_genesis.py",
+            "tests/node/group/test_missing_games.py",
+            "tests/e2e/older_rules_cases.py",
             "tests/node/group/test_signatures.py",
             "tests/node/group/test_latecomers.py",
             "tests/node/group/test_latecomer_links.py",
@@ -278,6 +288,7 @@ AREAS = {
             "tests/node/group/test_applicants.py",
             "tests/node/group/test_group_attacks.py",
             "tests/node/group/test_seats_at_nodes.py",
+            "tests/node/app/test_group_places.py",
         ),
     ),
     "handshake": Area(
@@ -303,6 +314,7 @@ AREAS = {
             "tests/transport/test_tcp.py",
             "tests/transport/udp/test_connection.py",
             "tests/node/network/test_mesh.py",
+            "tests/node/group/test_following.py",
         ),
     ),
     "proofs": Area(
@@ -324,6 +336,9 @@ AREAS = {
             "tests/node/proofs/test_prover.py",
             "tests/node/proofs/test_moves.py",
             "tests/node/proofs/test_proofs.py",
+            "tests/node/proofs/test_reader.py",
+            "tests/node/proofs/test_without_rules.py",
+            "tests/node/group/test_missing_games.py",
         ),
     ),
     "guests": Area(
@@ -354,6 +369,7 @@ AREAS = {
             "tests/node/runtime/test_guest_actions.py",
             "tests/node/group/test_phone_start.py",
             "tests/node/web/test_dice_first.py",
+            "tests/node/web/test_roll_proofs.py",
             "tests/node/analysis/test_evidence.py",
         ),
     ),
@@ -515,8 +531,15 @@ REASONS: Mapping[str, str] = {
     "node/group/join_requests.py JoinRequestHandler.asks_for_hall: facts is not None": (
         "only a hosted lobby and a table ask, and both have facts"
     ),
-    "node/group/roster.py Roster.approve: not new.guest": (
-        "an optimization: a phone replaces only the entry of its own key, which is dropped anyway"
+    (
+        "node/group/admission/policy.py Admission.approved_by_option: "
+        "self.approves == Approves.NOBODY"
+    ): ("an optimization: that setting covers no request"),
+    "node/group/seat_request.py SeatRequest.add_to: not missing_package(answer.game)": (
+        "the same answer ends the request"
+    ),
+    "node/group/roles/joiner.py Joiner._is_stranded: self._host is not None": (
+        "it only postpones the search until the inviter has answered"
     ),
     "node/group/next_table/situation.py Situation.have_all_agreed_to_continue: click is None": (
         "the machine asks only in states that have a click"

@@ -135,6 +135,7 @@ async def test_player_who_missed_the_game_on_the_results_is_seated_at_the_next(a
     await ben.wait_for(lambda state: [p["kind"] for p in state["group_places"]] == ["results"])
     await press_main_button(ben, "results")
     await ben.wait_for(lambda state: "Waiting for the next one" in english(state["progress"]))
+    assert not await settled_places(ben)
     for app in anna, cy:
         await app.call("next-game", {})
     view = await anna.wait_for_view(lambda view: view["chain"] != missed)
@@ -401,6 +402,38 @@ async def test_player_whose_host_has_quit_is_told_and_is_offered_the_other_lobby
     place = await place_of(cy, "lobby")
     assert not await cy.call("app/join-group", {"id": place["id"]})
     await anna.start_game(cy)
+
+
+@pytest.mark.parametrize("change", ["host is back", "other lobby has closed"])
+async def test_player_stays_if_the_offer_is_outdated_at_the_click(apps: Apps, change: str) -> None:
+    anna, ben, cy = await two_lobbies(apps)
+    await ben.stop()
+    place = await place_of(cy, "lobby")
+    if change == "host is back":
+        await ben.start()
+        await names_in_lobby(cy, 2)
+    else:
+        await go_home(anna)
+    assert "no longer open" in (await cy.call("app/join-group", {"id": place["id"]}))["error"]
+    if change != "host is back":
+        await ben.start()
+    await ben.start_game(cy)
+
+
+async def test_host_who_starts_the_game_during_the_click_stays_at_it(apps: Apps) -> None:
+    anna, _, _ = await two_lobbies(apps)
+    place = await place_of(anna, "lobby")
+    shown = (await anna.call("app"))["lobby"]["agreement"]["shown"]
+    async with trio.open_nursery() as nursery:
+
+        async def join() -> None:
+            reply = await anna.call("app/join-group", {"id": place["id"]})
+            assert "already started" in reply["error"]
+
+        nursery.start_soon(join)
+        await trio.sleep(0.001)
+        assert not await anna.call("app/start", {"shown": shown})
+    await anna.wait_for_stage("table")
 
 
 async def test_host_command_is_told_of_the_other_lobby_and_joins_it(computers: Computers) -> None:

@@ -8,7 +8,9 @@ from consensus.encoding import decode_as, digest, encode
 from node.game.craps.bets import CrapsBet
 from node.game.operations import PlaceBet, Sit
 from node.group.next_table.branches import Branch, Meeting, may_go_back
+from node.group.next_table.facts import OtherTable
 from node.group.next_table.move import Move, OwnGameReader
+from node.group.next_table.offers import _way_to_other_game
 from node.group.presence import Chunk, Computer, Fetch, Presence
 from node.proofs.checkpoint import CheckpointProof, verify_checkpoint
 from node.proofs.replay import RefutedError
@@ -61,6 +63,20 @@ def test_offer(own: str, height: int, other: str, is_offered: bool) -> None:
     computers = {KEYS[name]: name for name in "ABCD"}
     meeting = Meeting(own=branch(own), other=branch(other), height=height, computers=computers)
     assert meeting.is_offered == is_offered
+
+
+@pytest.mark.parametrize(
+    ("own", "history", "kind"),
+    [
+        ("AB live", {"is_later": True}, "next_game"),
+        ("AB stalled", {"is_new": True}, "next_game"),
+        ("AB live", {"is_new": True}, None),
+        ("AB stalled", {}, None),
+    ],
+)
+def test_end_of_another_game_is_offered_only_if_the_player_is_behind(own, history, kind):
+    other = OtherTable(inviter=KEYS["C"], branch=branch("CD finished"), **history)
+    assert _way_to_other_game(other, branch(own)) == kind
 
 
 def test_nobody_goes_back_to_a_table_that_needed_their_vote() -> None:

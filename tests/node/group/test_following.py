@@ -13,6 +13,7 @@ from node.errors import OperatorError
 from node.game.operations import PlaceBet, Sit
 from node.game.params import encode_params
 from node.group.next_table.machine import Change, NextTable
+from node.network.invite import parse_invite
 from node.storage.table_file import load_table
 from node.terminal.script import run_line
 from node.terminal.table_text import render_table
@@ -35,6 +36,7 @@ from tests.node.group.groups import (
     together,
     until_playing,
 )
+from tests.node.group.lobbies import visit
 from transport.base import Address
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow, pytest.mark.fast_network]
@@ -316,3 +318,18 @@ async def test_step_that_does_not_settle_is_logged_as_an_error(tmp_path, monkeyp
         table_of(anna).driver.step()
         errors = [record.message for record in caplog.records if record.levelname == "ERROR"]
         assert errors == ["next table does not settle state=playing reason=None"]
+
+
+async def test_member_is_elsewhere_only_while_it_has_no_other_link_than_the_groups(tmp_path):
+    async with party(tmp_path) as group:
+        anna, ben = await group.table("Anna", "Ben")
+        mesh, slot = table_of(anna).runtime.mesh, (await ben.view()).me
+        second = await visit(group.nursery, parse_invite(await anna.link()), "Ben", ben.keys)
+        await second.send()
+        await trio.sleep(1)
+        assert not mesh.is_elsewhere(slot)
+        await ben.go_home()
+        await soon(anna, lambda view: (view.elsewhere, view.offline) == (("Ben",), ()))
+        await second.link.aclose()
+        await soon(anna, lambda view: (view.elsewhere, view.offline) == ((), ("Ben",)))
+        assert not mesh.is_elsewhere(2)

@@ -12,6 +12,7 @@ from consensus.encoding import DecodeError, encode
 from netsim.cluster.genesis import build_signed_table
 from node.errors import OperatorError
 from node.game.params import encode_params
+from node.game.versions import NEWEST_RULES
 from node.group.admission.refusals import REFUSAL_CODES, refusal_answer, refusal_text
 from node.group.presence import Answer, Presence, Terms, parse_presence, presence_frame
 from node.lifecycle.node import Joining
@@ -249,3 +250,23 @@ async def test_only_the_key_in_the_invite_is_accepted_and_a_silent_address_is_pa
             addresses = (str(Address(*silent.getsockname())), *invite.addresses)
             link = await dial_inviter(MAL, replace(invite, addresses=addresses), None, None)
             await link.aclose()
+
+
+async def test_redialing_ends_once_the_two_have_different_rules(tmp_path, monkeypatch):
+    async with hostile_host(tmp_path) as host:
+        await host.accept()
+        await host.wait_until_handled()
+        monkeypatch.setattr("node.storage.keystore.VERSION", (NEWEST_RULES - 1, 0, 1, 0))
+        await host.peer.link.aclose()
+        with trio.fail_after(10):
+            assert "update yours" in await host.error()
+
+
+async def test_running_table_that_the_player_has_left_is_refused(tmp_path):
+    async with hostile_host(tmp_path) as host:
+        marker = host.bob.data_dir.table_dir(TABLE.chain_id).superseded
+        marker.parent.mkdir(parents=True)
+        marker.touch()
+        await send_seat(host, TABLE.record, lambda mal, bob: (mal, bob))
+        with trio.fail_after(10):
+            assert "a table that you left" in await host.bob.error()

@@ -59,6 +59,12 @@ def test_only_an_approved_phone_is_a_known_phone() -> None:
 )
 def test_a_key_has_one_entry_and_a_name_one_computer(new: Entry, kept: tuple[Entry, ...]) -> None:
     assert Roster().approve([BOB, GINA, new]).entries == (*kept, new)
+    assert Roster((BOB, GINA)).approve([new]).entries == (*kept, new)
+
+
+def test_computer_that_has_changed_its_name_stays_when_another_takes_the_old_one() -> None:
+    both = device(1, "Rob"), device(3, "Bob")
+    assert Roster((BOB,)).approve(both).entries == both
 
 
 def test_removed_key_is_not_approved_until_it_is_let_back_and_is_then_a_stranger() -> None:

@@ -173,6 +173,20 @@ async def test_computer_with_other_rules_gets_no_frame_and_is_named_only_if_know
 
 
 @pytest.mark.slow
+@pytest.mark.parametrize("is_invited", [False, True])
+async def test_applicant_with_another_release_causes_a_notice_only_if_invited(tmp_path, is_invited):
+    async with party(tmp_path) as group:
+        ann = await group.player("Ann")
+        invite = parse_invite(await ann.host())
+        peer = await visit(group.nursery, invite, "Cy", version=(NEWEST_RULES, 9, 1, 2))
+        await peer.send(
+            requests=(peer.request(invite),), secret=invite.secret if is_invited else bytes(16)
+        )
+        await trio.sleep(2)
+        assert bool((await ann.lobby()).warning) == is_invited
+
+
+@pytest.mark.slow
 @pytest.mark.parametrize(("step", "advice"), [(-1, "ask them to update"), (1, "update yours")])
 async def test_handshake_tells_a_joining_player_who_must_update(step: int, advice: str) -> None:
     async def close(_link: Link) -> None:

@@ -34,7 +34,7 @@ from netsim.cluster.genesis import build_signed_table
 from node.cli.main import run_command
 from node.cli.proofs import EXIT_INCONCLUSIVE, _run_check
 from node.game.params import decode_params
-from node.game.receipts import BetResult, Receipt, ReceiptCode, RollResult
+from node.game.receipts import RULES_FAILED, BetResult, Receipt, ReceiptCode, RollResult
 from node.game.rules import BetKey
 from node.proofs.audit import AuditResult, audit_data_dir, audit_file
 from node.proofs.bet_outcome import is_decided
@@ -391,6 +391,12 @@ SIGNED_FORGERIES: dict[str, tuple[Callable[[ProofSamples], tuple[Bundle, bytes]]
         "the opened secrets give the dice",
     ),
     "wrong dice": (result_with(dice=(6, 6)), "the opened secrets give the dice"),
+    "wrong seed": (result_with(seed=bytes(32)), "do not give the seed"),
+    "no payouts without a failure": (result_with(bets=()), "the payouts of roll"),
+    "wrong dice and payouts beside a failure": (
+        result_with(dice=(6, 6), failure=RULES_FAILED),
+        "the opened secrets give the dice",
+    ),
     "payout one chip too high": (overpaid_bet, "the payouts of roll"),
     "wrong board before the roll": (
         result_with(board_before=(77,)),

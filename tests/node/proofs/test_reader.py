@@ -7,7 +7,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from consensus.protocol.effects import RollLogged, SnapshotLogged
+from consensus.protocol.effects import BlockLogged, FinalLogged, RollLogged, SnapshotLogged
+from node.game.operations import CreateSession
 from node.proofs.audit import open_lineage
 from node.proofs.lineage import Lineage
 from node.proofs.prover import Prover
@@ -15,8 +16,10 @@ from node.proofs.reader import BlockCache, GameReader, PausedError
 from node.results.inspection import open_store
 from node.storage.config import DataDir
 from node.storage.table_file import load_table
-from tests.node.moving_game import ANNA, BEN, CARLA, MovingGame, game_with_download
+from tests.harness.craps_cluster import CRAPS
+from tests.node.moving_game import ANNA, BEN, CARLA, FIELD, MovingGame, game_with_download
 from tests.node.proof_commands import Commands
+from tests.node.results.stalled_tables import REVEALS
 
 pytestmark = [pytest.mark.simulation, pytest.mark.slow]
 
@@ -81,6 +84,38 @@ def test_roll_is_proved_wherever_a_snapshot_falls(
         proofs.append(cli.prove("--roll", 2))
     assert len(proofs) > second.height - first.height
     assert all(proof == proofs[0] for proof in proofs)
+
+
+@pytest.mark.parametrize(
+    ("subject", "download_after_roll", "missing"),
+    [("--roll", -1, "the bets on the roll in block"), ("--bet", 0, "the end of bet")],
+)
+def test_download_while_a_roll_waits_leaves_a_gap_that_is_named(
+    tmp_path, capsys, monkeypatch, subject, download_after_roll, missing
+):
+    monkeypatch.setattr("node.replica.replica.SNAPSHOT_BLOCKS", 1)
+    game = MovingGame()
+    game.act(ANNA, FIELD)
+    placed = game.replicas[BEN].final.height
+    game.network.should_drop = lambda _sender, _receiver, data: data[0] in REVEALS
+    game.roll()
+    game.act(CARLA, CreateSession(CRAPS))  # A block between the closing and the settlement.
+    game.wait(10_000)
+    game.network.should_drop = None
+    game.wait(10_000)
+    bet = Commands(game.write(tmp_path / "whole"), capsys).last_bet()
+    (roll,), records = records_of(game, BEN, RollLogged), game.network.hosts[BEN].disk.records
+    download = roll.height + download_after_roll
+    records[:] = [
+        each
+        for each in records
+        if isinstance(each, BlockLogged | FinalLogged | RollLogged | SnapshotLogged)
+        and (each.height <= placed or download <= each.height <= roll.height)
+    ]
+    cli = Commands(game.write(tmp_path / "gap"), capsys)
+    value = bet if subject == "--bet" else 1
+    error = cli.run("prove", subject, value, "--out", tmp_path / "proof", code=2)
+    assert f"cannot prove {missing}" in error
 
 
 def test_false_snapshot_gives_no_proof(

@@ -148,6 +148,12 @@ def test_seat_moves_only_under_its_own_name(version, name, code):
     assert node.apply(0, Admit(signed_join(b"new", name=name)[1], 0, (1,))) == code
 
 
+@pytest.mark.parametrize("version", [1, 2])
+def test_seat_that_does_not_exist_is_not_restored(version):
+    node, _ = seated_guest(GameParams(version=version))
+    assert node.apply(0, Admit(signed_join(b"new")[1], 0, (99,))) == ReceiptCode.NO_SUCH_PLAYER
+
+
 def test_older_table_refuses_the_leaves_of_a_moved_seat():
     node, _ = seated_guest(GameParams(), PASS)
     unmoved = node.execution.final.game.leaves()

@@ -37,6 +37,12 @@ def ended(result: Result, match: Match = Match.FINISHED, validators: str = "") -
     return replace(result, summary=summary, match=match)
 
 
+def at(result: Result, time_ms: int, validators: str) -> Result:
+    """Return `result` with this block time, and with the computers of these letters as voters."""
+    keys = tuple(map(key_of, validators))
+    return replace(result, summary=replace(result.summary, time_ms=time_ms, validators=keys))
+
+
 def attend(store: ResultStore, *results: Result) -> None:
     for result in results:
         summary = result.summary
@@ -357,6 +363,39 @@ def test_player_who_has_stayed_behind_can_count_the_table_to_which_half_have_gon
     assert states(store)["D"] == ("confirmed" if state == "waiting" else "replaced")
 
 
+@pytest.mark.parametrize(
+    ("own", "founders", "validators"),
+    [
+        (table("ABCDE", blocks=50), "D", "DB"),
+        (PLAYED_ON, "CD", "CD"),
+        (ended(PLAYED_ON, Match.UNFINISHED), "D", "DB"),
+    ],
+    ids=["fewer than half", "only its founders", "her own has ended"],
+)
+def test_player_who_has_stayed_behind_is_not_asked_about_any_other_smaller_table(
+    store: ResultStore, own: Result, founders: str, validators: str
+) -> None:
+    attend(store, own)
+    origin = FIVE if len(own.summary.founders) == 5 else FOUR
+    receive(store, at(table(founders, origin, blocks=5), 3, validators))
+    assert states(store)[founders] == "replaced"
+
+
+@pytest.mark.parametrize(
+    ("left", "last"),
+    [
+        (table("ABC", FIVE), table("AD", FIVE)),
+        (table("ABCDE", blocks=50), at(table("D", FIVE), 3, "DA")),
+    ],
+    ids=["another branch", "a voter has followed"],
+)
+def test_larger_table_does_not_count_again_if_the_player_has_left_it_for_good(
+    store: ResultStore, left: Result, last: Result
+) -> None:
+    attend(store, FIVE, left, last, table("AE"))
+    assert states(store) == {last.summary.name: "played", "AE": "played"}
+
+
 def test_open_branch_is_only_as_large_as_its_last_table(store: ResultStore) -> None:
     """B was alone, and was rightly offered the end at C's table. A must be asked about it too."""
     attend(store, FOUR, AB)
@@ -381,12 +420,6 @@ def test_player_is_asked_about_a_table_that_played_on_unless_half_vote_at_her_ow
     attend(store, FOUR, replace(alone, summary=replace(alone.summary, validators=keys)))
     receive(store, table("ABCD", blocks=50))
     assert states(store) == {"A": "played", "ABCD": state}
-
-
-def at(result: Result, time_ms: int, validators: str) -> Result:
-    """Return `result` with this block time, and with the computers of these letters as voters."""
-    keys = tuple(map(key_of, validators))
-    return replace(result, summary=replace(result.summary, time_ms=time_ms, validators=keys))
 
 
 @pytest.mark.parametrize("is_confirmed", [False, True])

@@ -99,7 +99,9 @@ async def test_unreadable_store_shows_a_guest_no_local_path(
         await host.fetch(proof_path(host)),
         await host.call("payout_proof", **query, payouts=True),
     )
+    recent = await host.call("payout_proof", **query)
     moved.rename(store)
+    assert recent["proof"], "the newest rolls are proved from memory"
     for reply in map(str, replies):
         assert "cannot read its stored rolls" in reply
         assert tmp_path.name not in reply
