@@ -107,8 +107,8 @@ class CountedGame:
         self.nicknames = tables[0].names
         table = _with_device_rows(_under_row_names(tables[0], shown), shown)
         self.table, self.shown, self._nets = table, shown, Counter(table.nets)
-        uneven = {name for name, net in table.nets.items() if net}
-        # As far as the summary shows (PROTOCOL 16.2).
+        # As far as the summary shows (PROTOCOL 16.2). It lists each key of a restored seat.
+        uneven = {name for name, net in zip(table.names, table.slot_nets, strict=True) if net}
         self._bettors = table.bettors if table.has_ended and uneven else uneven
 
     def _contenders(self, bettors: Iterable[str]) -> dict[str, int]:
