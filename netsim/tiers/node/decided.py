@@ -144,6 +144,8 @@ class DecisionWatch:
         reopens_lobby = screen.progress == Text("progress_opening")
         self.decisions.check(Fact.HOSTING, shown=reopens_lobby)
         if reopens_lobby:
+            if self.decisions.holds(Fact.IS_TABLE) is not False:  # A phone may start the game.
+                self.decisions.record(Decision(Fact.HOSTING, holds=None))
             return
         if table is not None:  # The node may have followed the game, and crashed before a screen.
             table = self._party.tables.last_opened[self._computer.index, table.game]
