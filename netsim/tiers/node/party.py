@@ -149,13 +149,13 @@ class Party:
     def belongs_at(self, computer: Computer, place: Place) -> bool:
         """Return True if a member of the group of `place` needs no link to get there.
 
-        The member has shared a table with a computer there, and has a link or a LAN in common.
+        A computer there has seen the member at a table, and has a link or a LAN in common with it.
         """
         own, tables = computer.index, self.tables
         if computer.name in self.outcasts or tables.hosts.decisions[own].group != place.group:
             return False
         played = (each for each in tables if each.group == place.group and own in each.visitors)
-        company = {host for table in played for host in table.visitors}
+        company = {host for each in played for host in each.visitors if each.is_known_to(own, host)}
         return any(
             self.lan.is_shared_by(own, each.index) or self.wires.connects(own, each.index)
             for each in place.contacts

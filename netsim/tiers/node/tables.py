@@ -206,6 +206,14 @@ class ObservedTable:
             for slot in [slot for slot in slots if slot < len(ledger.bought_in)][-1:]:
                 yield from (ledger.bought_in[slot] + nets[slot] for nets in ledger.possible_nets())
 
+    def is_known_to(self, member: int, host: int) -> bool:
+        """Return True unless the visitor `member` joined after the last block of another one."""
+        slot = self.hosts.index(member)
+        if slot < max(self.hosts.index(host), len(self.table.descriptor.members)):
+            return True
+        height = max(self.start_height, self.stored_height(host))
+        return slot < len(self.ledger_at(height).identities)
+
     def stored_height(self, host: int) -> int:
         """Return the height of the newest final block that a visitor has stored."""
         return self.invariants.stored_height(self.hosts.index(host))
