@@ -1,6 +1,7 @@
 """Targets: pasted invites and names, and the advertisements of tables on the local network."""
 
 import base64
+import unicodedata
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -78,8 +79,16 @@ def _feed_discovery(advertisement: Advertisement, _sandbox: Sandbox) -> bool:
     record = b"".join(bytes((len(text[:255]),)) + text[:255] for text in fields) + rest
     info = ServiceInfo(mdns.SERVICE, f"table.{mdns.SERVICE}", properties=record)
     tables = list(mdns._parse_service(info))
-    assert all((found.name + found.member).isprintable() for found in tables)
+    assert not any(_is_control(char) for found in tables for char in found.name + found.member)
     return bool(tables)
+
+
+def _is_control(char: str) -> bool:
+    """`isprintable` would also reject joiners and newer characters, which a name may have."""
+    is_direction = char in "\u061c\u200e\u200f" or unicodedata.bidirectional(char) in {
+        "LRE", "RLE", "LRO", "RLO", "PDF", "LRI", "RLI", "FSI", "PDI",
+    }  # fmt: skip
+    return is_direction or unicodedata.category(char) in {"Cc", "Co", "Cs", "Zl", "Zp"}
 
 
 def _feed_name(text: str, _sandbox: Sandbox) -> bool:
