@@ -207,7 +207,7 @@ class ObservedTable:
                 yield from (ledger.bought_in[slot] + nets[slot] for nets in ledger.possible_nets())
 
     def is_known_to(self, member: int, host: int) -> bool:
-        """Return True unless the visitor `member` joined after the last block of another one."""
+        """Return True unless `member` joined after the last block that `host` has stored."""
         slot = self.hosts.index(member)
         if slot < max(self.hosts.index(host), len(self.table.descriptor.members)):
             return True

@@ -320,7 +320,7 @@ async def test_step_that_does_not_settle_is_logged_as_an_error(tmp_path, monkeyp
         assert errors == ["next table does not settle state=playing reason=None"]
 
 
-async def test_member_is_elsewhere_only_while_it_has_no_other_link_than_the_groups(tmp_path):
+async def test_member_is_elsewhere_only_with_a_group_link_and_without_a_table_link(tmp_path):
     async with party(tmp_path) as group:
         anna, ben = await group.table("Anna", "Ben")
         mesh, slot = table_of(anna).runtime.mesh, (await ben.view()).me

@@ -93,7 +93,7 @@ async def test_proposed_rules_are_refused_with_the_name_of_the_package(wheel):
     assert english(refusal.value.wording).startswith(INSTALL)
 
 
-def test_player_is_told_who_proposes_the_game(wheel):
+def test_warning_names_the_proposer_and_the_missing_package(wheel):
     def warning(terms):
         consent = Consent(terms, bytes(16))
         return missing_next_game(

@@ -389,7 +389,7 @@ def test_player_who_has_stayed_behind_is_not_asked_about_any_other_smaller_table
     ],
     ids=["another branch", "a voter has followed"],
 )
-def test_larger_table_does_not_count_again_if_the_player_has_left_it_for_good(
+def test_larger_table_counts_again_only_if_it_is_the_origin_and_no_voter_has_followed(
     store: ResultStore, left: Result, last: Result
 ) -> None:
     attend(store, FIVE, left, last, table("AE"))
